@@ -1,4 +1,5 @@
-//! Runs 125 seeds and some that once failed, and checks that a run can be repeated. Split into several tests, which run in parallel.
+//! Runs 125 seeds and some that once failed, and checks that a run can be repeated. Split into several tests, which
+//! run in parallel.
 
 use std::ops::Range;
 

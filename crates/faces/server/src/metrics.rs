@@ -1,6 +1,7 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
 mod automation;
+mod loops;
 mod paths;
 mod resources;
 mod services;
@@ -178,6 +179,7 @@ impl Page {
         self.gauge("swarm_manager_networks_total", &[], view.networks().count());
         self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());
         self.gauge("swarm_manager_configs_total", &[], view.configs().count());
+        self.loops(state.node().loops());
         self.services(&view);
         self.stacks(&view);
         self.automation(&view);

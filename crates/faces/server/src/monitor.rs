@@ -18,7 +18,8 @@ pub(crate) fn start(state: &ServerState) {
     });
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::keep_run_output(state.node().clone())));
     let caller = state.clone();
-    let execute = Box::new(move |node_id, command| task_commands::on_node(caller.clone(), node_id, command).boxed());
+    let execute =
+        std::sync::Arc::new(move |node_id, command| task_commands::on_node(caller.clone(), node_id, command).boxed());
     tokio::spawn(
         state.stop().clone().run_until_cancelled_owned(skep_observer::run_commands(state.node().clone(), execute)),
     );

@@ -1,7 +1,11 @@
 //! Input of a decision besides the View, and its result.
 
+use std::collections::BTreeSet;
+
 use skep_model::Timestamp;
 use skep_store::Change;
+
+use crate::faults::Fault;
 
 /// Source of new ids: random in the product, a counter in tests.
 pub trait IdSource {
@@ -48,4 +52,6 @@ pub struct Ctx<'a> {
 pub struct Decision {
     pub changes: Vec<Change>,
     pub wake_at: Option<Timestamp>,
+    /// Empty unless the decision has met a bug.
+    pub faults: BTreeSet<Fault>,
 }

@@ -2,7 +2,8 @@
 //! see the effects of earlier ones. A task that is created, allocated and assigned in one decision is one change in the
 //! log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use skep_model::automation::{AutomationRecord, Feature};
 use skep_model::resource::{Resource, ResourceKey};
@@ -10,6 +11,8 @@ use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
 use skep_store::{Batch, Change, Refused, Store, View};
+
+use crate::faults::{Fault, Isolation, Part};
 
 /// See [`Plan::reserve`].
 pub(crate) struct Place(usize);
@@ -25,12 +28,38 @@ pub(crate) struct Plan {
     now: Timestamp,
     steady_since: Timestamp,
     wake_at: Option<Timestamp>,
+    isolation: Rc<Isolation>,
 }
 
 impl Plan {
     pub(crate) fn new(view: &View, now: Timestamp, steady_since: Timestamp) -> Self {
         let (scratch, changes, made) = (Store::from(view.clone()), Vec::new(), BTreeMap::new());
-        Self { scratch, changes, made, put: BTreeMap::new(), now, steady_since, wake_at: None }
+        Self {
+            scratch,
+            changes,
+            made,
+            put: BTreeMap::new(),
+            now,
+            steady_since,
+            wake_at: None,
+            isolation: Rc::default(),
+        }
+    }
+
+    pub(crate) fn isolated(self, isolation: &Rc<Isolation>) -> Self {
+        Self { isolation: isolation.clone(), ..self }
+    }
+
+    /// Plans a part of the decision, unless it is left out after a panic.
+    pub(crate) fn part(&mut self, part: Part, work: impl FnOnce(&mut Self)) {
+        let isolation = self.isolation.clone();
+        if !isolation.skips(self.view(), &part) {
+            isolation.enter(part, || work(self));
+        }
+    }
+
+    pub(crate) fn take_faults(&self) -> BTreeSet<Fault> {
+        self.isolation.take_faults()
     }
 
     /// The state after all changes planned so far.
@@ -68,9 +97,12 @@ impl Plan {
         self.wake_at
     }
 
-    /// Plans a change. Returns false, and leaves it out, if it cannot be applied.
-    pub(crate) fn push(&mut self, change: Change) -> bool {
-        self.try_push(change).is_ok()
+    /// Plans a change that must be valid. If it is refused, it is left out and becomes a [`Fault`] of the decision. A
+    /// caller that expects a refusal uses [`Self::try_push`].
+    pub(crate) fn push(&mut self, change: Change) {
+        if let Err(refused) = self.try_push(change) {
+            self.isolation.note_refusal(self.view(), &refused);
+        }
     }
 
     /// Plans a change of the service's record of automation.
@@ -100,8 +132,9 @@ impl Plan {
 
     /// Plans a change in a reserved place. No later change may depend on it or concern the same object.
     pub(crate) fn fill(&mut self, place: Place, change: Change) {
-        if let (Ok(change), Some(slot)) = (self.apply(change), self.changes.get_mut(place.0)) {
-            *slot = change;
+        match self.apply(change) {
+            Ok(change) => self.changes[place.0] = change,
+            Err(refused) => self.isolation.note_refusal(self.view(), &refused),
         }
     }
 

@@ -125,6 +125,10 @@ impl ReconcileQueue {
         self.refused = 0;
     }
 
+    pub(crate) fn was_refused(&self) -> bool {
+        self.refused > 0
+    }
+
     /// Records that the log refused a decision, or may have. Everything is due again after the returned pause.
     pub(crate) fn refused(&mut self) -> Duration {
         self.dirty.mark_all();

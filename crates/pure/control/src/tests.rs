@@ -181,6 +181,7 @@ impl World {
         } else {
             self.wake_at = [self.wake_at, decision.wake_at].into_iter().flatten().min();
         }
+        assert_eq!(decision.faults, BTreeSet::new());
         let changed = !decision.changes.is_empty();
         for batch in split(decision.changes, self.now, 1) {
             self.try_apply(batch).unwrap();

@@ -1,10 +1,13 @@
 //! One decision of the leader. It covers everything that a change causes, so that a new service's tasks are created,
 //! given addresses and assigned in one log entry.
 
+use std::rc::Rc;
+
 use skep_store::View;
 
 use crate::ctx::{Ctx, Decision};
 use crate::dirty::Dirty;
+use crate::faults::{Isolation, Part};
 use crate::plan::Plan;
 use crate::{allocate, orchestrate, resources, schedule, stacks, volumes};
 
@@ -14,30 +17,40 @@ use crate::{allocate, orchestrate, resources, schedule, stacks, volumes};
 /// The caller proposes `changes` (see [`crate::split`]), marks what the resulting events concern, and calls again.
 /// When `wake_at` has passed, it calls with [`Dirty::all`].
 pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
-    let mut plan = Plan::new(view, ctx.now, ctx.steady_since);
-    resources::reconcile(&mut plan, dirty);
-    allocate::networks_and_nodes(&mut plan, dirty);
-    allocate::services(&mut plan, dirty);
-    allocate::published_pods(&mut plan);
-    volumes::remember_data(&mut plan, dirty);
+    decide(view, dirty, ctx, &Rc::default())
+}
+
+/// Like [`tick()`], but a panic leaves out only the object or the step that it is about, and becomes a fault.
+pub(crate) fn tick_isolated(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
+    Isolation::decide(view, |isolation| decide(view, dirty, ctx, isolation))
+}
+
+fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolation>) -> Decision {
+    let mut plan = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
+    plan.part(Part::Step("the sign-outs"), |plan| resources::reconcile(plan, dirty));
+    plan.part(Part::Step("the networks"), |plan| allocate::networks_and_nodes(plan, dirty));
+    plan.part(Part::Step("the services' addresses"), |plan| allocate::services(plan, dirty));
+    plan.part(Part::Step("the published pods"), allocate::published_pods);
+    plan.part(Part::Volumes, |plan| volumes::remember_data(plan, dirty));
     let planned = plan.len();
-    volumes::reconcile(&mut plan, dirty, ctx.ids);
+    plan.part(Part::Volumes, |plan| volumes::reconcile(plan, dirty, ctx.ids));
     // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty.
     let dirty = if plan.len() > planned { &Dirty::all() } else { dirty };
     if dirty.everything {
-        schedule::enforce_requirements(&mut plan);
+        plan.part(Part::Step("the nodes' constraints"), schedule::enforce_requirements);
     }
     orchestrate::reconcile(&mut plan, dirty, ctx.ids);
-    schedule::move_tasks(&mut plan, dirty, ctx.ids);
-    volumes::register(&mut plan, dirty, ctx.ids);
-    allocate::tasks(&mut plan);
-    let placed = schedule::assign(plan.view(), plan.now());
+    plan.part(Part::Step("the moves of tasks"), |plan| schedule::move_tasks(plan, dirty, ctx.ids));
+    plan.part(Part::Volumes, |plan| volumes::register(plan, dirty, ctx.ids));
+    plan.part(Part::Step("the tasks' addresses"), allocate::tasks);
+    let mut placed = Vec::new();
+    plan.part(Part::Step("the scheduling"), |plan| placed = schedule::assign(plan.view(), plan.now(), isolation));
     // Stacks are planned apart and come last: a service's new spec gets its version from the log, so no task can be
     // made from it in the same decision.
-    let mut deploys = Plan::new(view, ctx.now, ctx.steady_since);
+    let mut deploys = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     stacks::reconcile(&mut deploys, dirty, ctx.ids);
     let wake_at = plan.wake_at().into_iter().chain(deploys.wake_at()).min();
     let mut changes = plan.conclude(placed);
     changes.extend(deploys.conclude(Vec::new()));
-    Decision { changes, wake_at }
+    Decision { changes, wake_at, faults: isolation.take_faults() }
 }

@@ -17,11 +17,12 @@ use skep_store::{Batch, Change, Event, Format, View};
 
 use crate::automation::Loads;
 use crate::ctx::Ctx;
+use crate::faults::Fault;
 use crate::large_swarm::is_large;
 use crate::plan::split;
 use crate::reconcile_queue::{PERIOD, ReconcileQueue};
 use crate::stacks::images;
-use crate::tick::tick;
+use crate::tick::tick_isolated;
 use crate::volumes;
 
 /// In a swarm with more services, the periodic check of everything would be most of an idle leader's work.
@@ -96,6 +97,10 @@ pub struct Writer<T> {
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
     waiting: Vec<T>,
+    /// Those that [`Self::take_faults`] has not returned yet.
+    faults: Vec<Fault>,
+    /// True if a decision has had a fault, and none about everything has passed since.
+    has_faults: bool,
 }
 
 impl<T> Writer<T> {
@@ -120,6 +125,8 @@ impl<T> Writer<T> {
             queue,
             in_flight: None,
             waiting,
+            faults: Vec::new(),
+            has_faults: false,
         }
     }
 
@@ -140,6 +147,16 @@ impl<T> Writer<T> {
     /// Records that the time of a [`Step::Wait`] has passed.
     pub fn due(&mut self) {
         self.has_rested = !self.is_pausing;
+    }
+
+    /// Returns the bugs that decisions have met since the last call.
+    pub fn take_faults(&mut self) -> Vec<Fault> {
+        self.faults.drain(..).chain(self.loads.faults.drain(..)).collect()
+    }
+
+    /// Whether something is left undecided: for a fault, or because the log has refused the last decision.
+    pub fn is_behind(&self) -> bool {
+        self.has_faults || self.reconcile.was_refused()
     }
 
     /// Returns the next step; `None` while a batch is being written.
@@ -177,7 +194,13 @@ impl<T> Writer<T> {
                 self.checked_at = ctx.now;
                 self.checked_index = view.index();
             }
-            let decision = tick(view, &dirty, ctx);
+            let decision = tick_isolated(view, &dirty, ctx);
+            // A decision about a part says nothing about the faults of the rest.
+            self.has_faults = !decision.faults.is_empty() || (self.has_faults && !dirty.everything);
+            self.faults.extend(decision.faults.iter().cloned());
+            if decision.changes.is_empty() {
+                self.reconcile.accepted();
+            }
             self.reconcile.decided(&decision);
             let batches = split(decision.changes, ctx.now, self.term).into_iter();
             self.queue.extend(batches.map(|batch| (Kind::Decision, batch)));

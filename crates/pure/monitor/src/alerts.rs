@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
 use skep_model::backup::SWARM_STATE;
 use skep_model::overview::{BackupRow, FailedMove, Overview, each};
-use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
+use skep_model::settings::{ALERTS_DELAY, ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::usage::Usage;
 
 /// The one alert that every manager sends by itself.
@@ -99,6 +100,20 @@ pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
         let reason =
             reason.unwrap_or_else(|| "the order failed, and `skep proxy certificates` shows an admin why".to_owned());
         (format!("certificate-missing/{name}"), format!("{name} has no certificate: {reason:.400}."))
+    });
+    problems.collect()
+}
+
+/// Returns the problems of this manager's loops.
+pub fn failing_loops(loops: &BTreeMap<&str, LoopStatus>, settings: &Settings, now: Timestamp) -> Problems {
+    let problems = loops.iter().filter_map(|(name, status)| {
+        let reason = &status.problem(settings.duration(ALERTS_DELAY), now)?.text;
+        let text = format!(
+            "The leader's loop \"{name}\" has failed: {}. It keeps trying. The daemon's log has the details; a panic \
+             is a bug of skep, so please report it.",
+            reason.trim_end_matches('.')
+        );
+        Some((format!("loop-failing/{name}"), text))
     });
     problems.collect()
 }

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use skep_access::Caller;
 use skep_access::git::role_of;
 use skep_control::following::{Look, followed, schedule, settle, status_after};
-use skep_model::ErrorKind;
 use skep_model::error::sentence;
+use skep_model::stack::Stack;
 use skep_model::stack::git::{GitIdentity, GitSource, GitStatus};
-use skep_node::{Node, NodeError, audit};
+use skep_model::{ErrorKind, Timestamp};
+use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;
 use skep_store::{Refused, View};
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,58 +23,79 @@ use crate::git::GitError;
 /// A status is written again on a newer View if a webhook came in between, up to this many times.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// Never returns. While this host does not lead, or no stack follows a branch, it sets no timer.
+const LOOP: LoopSpec = LoopSpec {
+    name: "git",
+    debounce: Duration::ZERO,
+    is_concerned: |event| event.is_about::<GitSource>() || event.is_about::<Stack>(),
+};
+
+/// Never returns.
 #[boxed]
 pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
-    let mut changes = deployer.node.changes();
-    let mut looks = JoinSet::new();
-    let mut running = BTreeMap::<String, (GitSource, AbortHandle)>::new();
-    let mut looked = BTreeMap::new();
-    loop {
-        let view = view_of_leader(&deployer.node);
-        let source_of = |stack: &str| followed(view.as_ref()?, stack);
-        looked.retain(|stack: &String, _| source_of(stack).is_some());
-        running.retain(|stack, (source, look)| {
+    let loops = deployer.node.loops().clone();
+    let make = move || -> Box<dyn LeaderLoop> {
+        let (deployer, host) = (deployer.clone(), host.clone());
+        Box::new(Follower { deployer, host, looks: JoinSet::new(), running: BTreeMap::new(), looked: BTreeMap::new() })
+    };
+    loops.drive(LOOP, Box::new(make)).await;
+}
+
+struct Follower {
+    deployer: Arc<Deployer>,
+    host: Arc<dyn Host>,
+    looks: JoinSet<()>,
+    /// The looks under way, by stack.
+    running: BTreeMap<String, (GitSource, AbortHandle)>,
+    /// The end of the last look at each stack.
+    looked: BTreeMap<String, Timestamp>,
+}
+
+#[boxed]
+impl LeaderLoop for Follower {
+    async fn step(&mut self, view: View, handle: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
+        self.forget_ended_looks(&view);
+        let present = now();
+        let mut times = Vec::new();
+        for (stack, at) in schedule(&view, &self.looked, present) {
+            match followed(&view, stack) {
+                Some(_) if self.running.contains_key(stack) => {}
+                Some(source) if at <= present => self.begin_look(stack, source, handle.clone()),
+                Some(_) | None => times.push(at),
+            }
+        }
+        Ok(times.into_iter().min())
+    }
+
+    async fn work_ended(&mut self) {
+        if self.looks.join_next().await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+impl Follower {
+    /// Also stops the looks at sources that have changed.
+    fn forget_ended_looks(&mut self, view: &View) {
+        self.looked.retain(|stack, _| followed(view, stack).is_some());
+        self.running.retain(|stack, (source, look)| {
             if look.is_finished() {
-                looked.insert(stack.clone(), now());
+                self.looked.insert(stack.clone(), now());
                 return false;
             }
-            let is_wanted = source_of(stack) == Some(source);
+            let is_wanted = followed(view, stack) == Some(source);
             if !is_wanted {
                 look.abort();
             }
             is_wanted
         });
-        let present = now();
-        let mut next = None;
-        for (stack, at) in view.iter().flat_map(|view| schedule(view, &looked, present)) {
-            let Some(source) = source_of(stack).filter(|_| !running.contains_key(stack)) else { continue };
-            if at <= present {
-                let look =
-                    looks.spawn(look_and_record(deployer.clone(), host.clone(), stack.to_owned(), source.clone()));
-                running.insert(stack.to_owned(), (source.clone(), look));
-            } else if next.is_none_or(|next| at < next) {
-                next = Some(at);
-            }
-        }
-        drop(view);
-        let rest = async {
-            match next {
-                Some(next) => tokio::time::sleep(next.since(present)).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            Ok(()) = changes.changed() => {}
-            Some(_) = looks.join_next() => {}
-            () = rest => {}
-        }
     }
-}
 
-/// Returns `None` unless this host leads, and some stack follows a branch.
-fn view_of_leader(node: &Node) -> Option<View> {
-    node.view_as_leader().filter(|view| view.all::<GitSource>().next().is_some())
+    fn begin_look(&mut self, stack: &str, source: &GitSource, handle: LoopHandle) {
+        let look = look_and_record(self.deployer.clone(), self.host.clone(), stack.to_owned(), source.clone());
+        let subject = format!("stack {stack}");
+        let look = self.looks.spawn(async move { _ = handle.isolate(|| subject.clone(), Box::pin(look)).await });
+        self.running.insert(stack.to_owned(), (source.clone(), look));
+    }
 }
 
 /// Makes the leader look at a stack's branch now. Any manager can ask. Returns false if the stack follows no branch.

@@ -10,56 +10,62 @@ use skep_model::automation::images::ImageUpdates;
 use skep_model::error::sentence;
 use skep_model::reference::Reference;
 use skep_model::service::Service;
-use skep_model::{ErrorKind, Timestamp};
-use skep_node::{Node, NodeError, audit, registry_auth};
+use skep_model::{ErrorKind, ServiceId, Timestamp};
+use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit, registry_auth};
 use skep_os::clock::now;
 use skep_store::View;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::boxed;
 
-/// Changes of the state within this time are handled together.
-const DEBOUNCE: Duration = Duration::from_millis(250);
-/// Longest wait for a due time, because the clock may be set meanwhile.
-const MAX_REST: Duration = Duration::from_mins(1);
-const RETRY: Duration = Duration::from_secs(2);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Never returns. While this host does not lead, or no service asks for updates, it sets no timer.
+/// Never returns.
 #[boxed]
 pub async fn update_images(node: Node) {
-    let mut changes = node.changes();
-    loop {
-        let due = audit::by("image update".to_owned(), Box::pin(round(&node))).await;
-        let rest = due.map_or(MAX_REST, |due| due.since(now()).min(MAX_REST));
-        tokio::select! {
-            _ = changes.changed() => sleep(DEBOUNCE).await,
-            () = sleep(rest), if due.is_some() => {}
+    let loops = node.loops().clone();
+    loops.drive(LoopSpec::named("image-updates"), Box::new(move || Box::new(Updater(node.clone())))).await;
+}
+
+struct Updater(Node);
+
+#[boxed]
+impl LeaderLoop for Updater {
+    /// Takes each service one step further.
+    async fn step(&mut self, view: View, handle: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
+        let node = &self.0;
+        let mut registries =
+            Registries { node, tags: BTreeMap::new(), digests: BTreeMap::new(), manifests: BTreeMap::new() };
+        let began = now();
+        let (mut times, mut failure) = (Vec::new(), None);
+        for service in Vec::from_iter(view.services().cloned()) {
+            let subject = || format!("service {}", service.spec.name);
+            match handle.isolate(subject, advance(&mut registries, &service.id, began)).await {
+                Some(Ok(due)) => times.extend(due),
+                Some(Err(error)) => failure = Some(error),
+                None => {}
+            }
         }
+        failure.map_or(Ok(times.into_iter().min()), Err)
     }
 }
 
-/// Takes each service one step further. Returns the time of the next round.
-async fn round(node: &Node) -> Option<Timestamp> {
-    let mut registries =
-        Registries { node, tags: BTreeMap::new(), digests: BTreeMap::new(), manifests: BTreeMap::new() };
-    let mut view = node.view_as_leader()?;
-    let began = now();
-    let mut times = Vec::new();
-    for id in Vec::from_iter(view.services().map(|service| service.id.clone())) {
-        let Some(service) = view.service(&id) else { continue };
-        let step = next(&view, service, began);
-        if let Step::Wait(until) = step {
-            times.extend(until);
-            continue;
+/// Returns the time of the service's next step, unless a change will cause that.
+async fn advance(
+    registries: &mut Registries<'_>,
+    id: &ServiceId,
+    began: Timestamp,
+) -> Result<Option<Timestamp>, NodeError> {
+    // The steps of other services may have taken long.
+    let view = registries.node.view()?;
+    let Some(service) = view.service(id) else { return Ok(None) };
+    match next(&view, service, began) {
+        Step::Wait(until) => Ok(until),
+        step => {
+            let work = Box::pin(perform(registries, &view, service, step));
+            audit::by("image update".to_owned(), work).await.map(|()| None)
         }
-        if let Err(error) = perform(&mut registries, &view, service, step).await {
-            tracing::debug!(service = service.spec.name, error = sentence(&error), "an image update repeats its step");
-            times.push(now().plus(RETRY));
-        }
-        view = node.view_as_leader()?;
     }
-    times.into_iter().min()
 }
 
 async fn perform(registries: &mut Registries<'_>, view: &View, service: &Service, step: Step) -> Result<(), NodeError> {

@@ -14,12 +14,16 @@ use skep_store::Format;
 use tokio::sync::watch;
 
 use crate::hostname::Hostname;
+use crate::loops::Loops;
 use crate::runtimes::Runtimes;
 
 /// swarmkit's port for cluster RPC.
 pub const DEFAULT_LISTEN_PORT: u16 = 2377;
 
-#[derive(Clone, Debug)]
+/// With this variable, each of the leader's loops panics once. It is for tests.
+const INJECT_PANICS: &str = "SKEP_TEST_INJECT_PANICS";
+
+#[derive(Clone)]
 pub struct NodeConfig {
     /// Its subdirectory `swarm/` holds certificates, the Raft log and the last assignments.
     pub data_root: PathBuf,
@@ -39,6 +43,7 @@ pub struct NodeConfig {
     pub runtimes: Runtimes,
     /// The newest state format that this host reads. Tests set it to act as an older or a newer program.
     pub format: Format,
+    pub(crate) loops: Loops,
 }
 
 impl NodeConfig {
@@ -55,6 +60,7 @@ impl NodeConfig {
             timing: Timing::default(),
             runtimes: Runtimes::current(),
             format: Format::NEWEST,
+            loops: Loops::new(std::env::var_os(INJECT_PANICS).is_some()),
         }
     }
 

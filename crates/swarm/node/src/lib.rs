@@ -25,6 +25,7 @@ mod member;
 mod agent_loop;
 mod anywhere;
 mod attachments;
+mod loops;
 mod manager;
 mod proxy;
 
@@ -57,6 +58,7 @@ pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, Swa
 pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, node_error, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
+pub use loops::{LeaderLoop, LoopHandle, LoopSpec, Loops, MakeLoop};
 pub use proxy::ProxyService;
 pub use runtimes::Runtimes;
 pub use sandboxes::NetSandboxes;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use skep_model::error::sentence;
 use skep_model::settings::Settings;
-use skep_monitor::alerts::problems;
+use skep_monitor::alerts::{failing_loops, problems};
 use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
 use skep_monitor::overview::Listed;
 use skep_node::NodeError;
@@ -15,9 +16,16 @@ use tokio::time::sleep;
 use crate::boxed;
 use crate::observer::Observer;
 
-/// Keeps the alerts up to date and sends them. Never returns.
+const LOOP: &str = "alerts";
+
+/// Keeps the alerts up to date and sends them. Never returns. Unlike the leader's loops it runs on every manager,
+/// because each shows the alerts, and tells by itself that there is no leader.
 #[boxed]
 pub async fn send_alerts(observer: &Observer) {
+    observer.node.loops().handle(LOOP).supervise(&|| take_steps(observer).boxed()).await;
+}
+
+async fn take_steps(observer: &Observer) {
     let mut changes = observer.node.changes();
     let mut sampled = observer.sampled.subscribe();
     let mut notifier = Notifier::default();
@@ -34,10 +42,12 @@ pub async fn send_alerts(observer: &Observer) {
 /// Returns the time until the next step. Fails on a host that is no manager.
 async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, NodeError> {
     let node = &observer.node;
+    let handle = node.loops().handle(LOOP);
     let view = node.view()?;
     let settings = view.settings();
     let mut present = problems(&observer.overview(Listed::Nothing)?, &node.certificates_in_use(), &settings, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
+    present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     let leads = node.managers().leader == node.info().node_id;
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();
@@ -47,9 +57,11 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
         notifier.sent(&notice, has_arrived, now());
     }
     if let Some(change) = notifier.to_store(&node.view()?)
-        && let Err(error) = node.write_status(change).await
+        && let Err(error) = handle.in_term(node.write_status(change)).await
     {
-        tracing::debug!(%error, "cannot store which alerts were sent");
+        handle.failed(&format!("cannot store which alerts were sent: {error}"));
+    } else {
+        handle.succeeded();
     }
     Ok(notifier.rest(&node.view()?, now()))
 }

@@ -1,23 +1,26 @@
 //! The leader's loop that carries out the steps of [`skep_control::automation::commands`].
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_control::automation::commands::{Step, ended, next};
 use skep_model::automation::commands::{CommandRequest, CommandResult};
-use skep_model::{NodeId, ServiceId};
-use skep_node::Node;
+use skep_model::service::Service;
+use skep_model::{NodeId, ServiceId, Timestamp};
+use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError};
 use skep_os::clock::now;
-use tokio::task::{AbortHandle, JoinSet};
+use skep_os::locked;
+use skep_store::View;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::boxed;
 
-/// Changes of the state within this time are handled together.
-const DEBOUNCE: Duration = Duration::from_millis(250);
-/// Longest wait for a due time, because the clock may be set meanwhile.
-const MAX_REST: Duration = Duration::from_mins(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Period of the steps while a command runs. They notice a result that could not be stored.
+const CHECK_PERIOD: Duration = Duration::from_mins(1);
 const RESULT_TIMEOUT: Duration = Duration::from_hours(24);
 /// Attempts to store a result, which other writes to the service's record can refuse.
 const MAX_ATTEMPTS: u32 = 20;
@@ -27,38 +30,58 @@ type Call = BoxFuture<'static, Result<CommandResult, String>>;
 /// Runs a command on a node.
 pub type Execute = dyn Fn(NodeId, CommandRequest) -> Call + Send + Sync;
 
-/// Never returns. While this host does not lead, or no service has a command, it sets no timer.
+/// Never returns.
 #[boxed]
-pub async fn run_commands(node: Node, execute: Box<Execute>) {
-    let mut changes = node.changes();
-    let mut calls = JoinSet::new();
-    let mut awaited = BTreeMap::<(ServiceId, u64), AbortHandle>::new();
-    loop {
-        awaited.retain(|_, call| !call.is_finished());
-        let mut times = Vec::new();
-        if let Some(view) = node.view_as_leader() {
-            for service in Vec::from_iter(view.services().cloned()) {
-                let step = next(&view, &service, &|run| awaited.contains_key(&(service.id.clone(), run)), now());
-                let written = match step {
-                    Step::Wait(until) => {
-                        times.extend(until);
-                        continue;
-                    }
-                    Step::Write(change) => node.write_status(change).await,
-                    Step::Start { change, run, node: host, request } => node.write_status(change).await.map(|()| {
-                        let call = store_result(node.clone(), service.id.clone(), run, execute(host, request));
-                        awaited.insert((service.id.clone(), run), calls.spawn(call));
-                    }),
-                };
-                times.extend(written.is_err().then(|| now().plus(DEBOUNCE)));
+pub async fn run_commands(node: Node, execute: Arc<Execute>) {
+    let commands = Commands { node: node.clone(), execute, awaited: Arc::default() };
+    node.loops().drive(LoopSpec::named("scheduled-commands"), Box::new(move || Box::new(commands.clone()))).await;
+}
+
+/// The commands under way, by service and run.
+type Awaited = BTreeMap<(ServiceId, u64), AbortOnDropHandle<()>>;
+
+#[derive(Clone)]
+struct Commands {
+    node: Node,
+    execute: Arc<Execute>,
+    /// They outlast the leadership, because a result is a fact that any manager may store.
+    awaited: Arc<Mutex<Awaited>>,
+}
+
+#[boxed]
+impl LeaderLoop for Commands {
+    async fn step(&mut self, view: View, handle: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
+        locked(&self.awaited).retain(|_, call| !call.is_finished());
+        let (mut times, mut failure) = (Vec::new(), None);
+        for service in Vec::from_iter(view.services().cloned()) {
+            let subject = || format!("service {}", service.spec.name);
+            match handle.isolate(subject, self.advance(&view, &service)).await {
+                Some(Ok(due)) => times.extend(due),
+                Some(Err(error)) => failure = Some(error),
+                None => {}
             }
         }
-        let rest = times.into_iter().min().map(|due| due.since(now()).min(MAX_REST));
-        tokio::select! {
-            _ = changes.changed() => sleep(DEBOUNCE).await,
-            Some(_) = calls.join_next() => {}
-            () = sleep(rest.unwrap_or(MAX_REST)), if rest.is_some() => {}
+        if !locked(&self.awaited).is_empty() {
+            times.push(now().plus(CHECK_PERIOD));
         }
+        failure.map_or(Ok(times.into_iter().min()), Err)
+    }
+}
+
+impl Commands {
+    /// Takes one service a step further. Returns the time of its next step, unless a change will cause that.
+    async fn advance(&self, view: &View, service: &Service) -> Result<Option<Timestamp>, NodeError> {
+        let is_awaited = |run| locked(&self.awaited).contains_key(&(service.id.clone(), run));
+        match next(view, service, &is_awaited, now()) {
+            Step::Wait(until) => return Ok(until),
+            Step::Write(change) => self.node.write_status(change).await?,
+            Step::Start { change, run, node: host, request } => {
+                self.node.write_status(change).await?;
+                let call = store_result(self.node.clone(), service.id.clone(), run, (self.execute)(host, request));
+                locked(&self.awaited).insert((service.id.clone(), run), AbortOnDropHandle::new(tokio::spawn(call)));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -71,6 +94,6 @@ async fn store_result(node: Node, service: ServiceId, run: u64, call: Call) {
         if node.write_status(change).await.is_ok() {
             return;
         }
-        sleep(DEBOUNCE).await;
+        sleep(RETRY_PAUSE).await;
     }
 }

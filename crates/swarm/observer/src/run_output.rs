@@ -1,35 +1,53 @@
 //! The leader's loop that copies the end of each scheduled run's output into its history. The task's own log goes with
 //! its container, after five more runs by default.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use skep_model::automation::AutomationRecord;
 use skep_model::automation::cron::append_output;
 use skep_model::service::Service;
 use skep_model::{TaskId, Timestamp};
-use skep_node::{LogRequest, Node, NodeError};
+use skep_node::{LeaderLoop, LogRequest, LoopHandle, LoopSpec, Node, NodeError};
 use skep_store::View;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::boxed;
 
-/// Changes of the state within this time are handled together.
-const DEBOUNCE: Duration = Duration::from_millis(250);
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
 const LAST_LINES: u64 = 50;
 const PARALLEL_LOGS: usize = 8;
+/// Time for which a node that does not answer is asked again. After that the history says so.
+const PATIENCE: Duration = Duration::from_mins(2);
 
-/// Never returns. It sets no timer while nothing changes.
+/// Never returns.
 #[boxed]
 pub async fn keep_run_output(node: Node) {
-    let mut changes = node.changes();
-    while changes.changed().await.is_ok() {
-        sleep(DEBOUNCE).await;
-        let lacking = node.view_as_leader().map_or_else(Vec::new, |view| without_output(&view));
-        let copies = Vec::from_iter(lacking.into_iter().map(|(service, task)| copy(&node, service, task)));
-        stream::iter(copies).buffer_unordered(PARALLEL_LOGS).collect::<()>().await;
+    let loops = node.loops().clone();
+    let make = move || Box::new(RunOutput { node: node.clone(), first_asked: BTreeMap::new() }) as Box<dyn LeaderLoop>;
+    loops.drive(LoopSpec::named("run-output"), Box::new(make)).await;
+}
+
+struct RunOutput {
+    node: Node,
+    first_asked: BTreeMap<TaskId, Instant>,
+}
+
+#[boxed]
+impl LeaderLoop for RunOutput {
+    async fn step(&mut self, view: View, handle: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
+        let lacking = without_output(&view);
+        let first_asked = |task: &TaskId| self.first_asked.get(task).copied().unwrap_or_else(Instant::now);
+        self.first_asked = lacking.iter().map(|(_, task)| (task.clone(), first_asked(task))).collect();
+        let copies = Vec::from_iter(lacking.into_iter().map(|(service, task)| {
+            let is_last_try = self.first_asked[&task].elapsed() >= PATIENCE;
+            let name = service.spec.name.clone();
+            handle.isolate(move || format!("service {name}"), copy(&self.node, service, task, is_last_try)).boxed()
+        }));
+        let outcomes: Vec<_> = stream::iter(copies).buffer_unordered(PARALLEL_LOGS).collect().await;
+        outcomes.into_iter().flatten().collect::<Result<(), _>>().map(|()| None)
     }
 }
 
@@ -45,23 +63,21 @@ fn without_output(view: &View) -> Vec<(Arc<Service>, TaskId)> {
     lacking.collect()
 }
 
-/// A write that is refused has met another change, which causes the next attempt.
-async fn copy(node: &Node, service: Arc<Service>, task: TaskId) {
+async fn copy(node: &Node, service: Arc<Service>, task: TaskId, is_last_try: bool) -> Result<(), NodeError> {
     let output = match timeout(LOG_TIMEOUT, read(node, &task)).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) => format!("(skep could not read the output: {:.300})\n", error.to_string()),
-        Err(_) => "(skep could not read the output: its node did not answer)\n".to_owned(),
+        Err(_) if is_last_try => "(skep could not read the output: its node did not answer)\n".to_owned(),
+        Err(_) => return Err(NodeError::Unreachable(format!("the node of task {task} did not send its output"))),
     };
-    let Some(view) = node.view_as_leader() else { return };
+    let view = node.view()?;
     let change = view.edit_automation(&service, |record| {
         let mut runs = record.timetable.iter_mut().flat_map(|timetable| &mut timetable.runs);
         if let Some(run) = runs.find(|run| run.task.as_ref() == Some(&task)) {
             run.output = Some(output);
         }
     });
-    if let Err(error) = node.write_status(change).await {
-        tracing::debug!(service = service.spec.name, %error, "cannot store the output of a run");
-    }
+    node.write_status(change).await
 }
 
 async fn read(node: &Node, task: &TaskId) -> Result<String, NodeError> {

@@ -115,7 +115,11 @@ impl World {
         if leader.over || leader.paused_until > now {
             return;
         }
-        match leader.writer.next(&view, &mut Ctx { now: clock, steady_since: leader.steady_since, ids }) {
+        let step = leader.writer.next(&view, &mut Ctx { now: clock, steady_since: leader.steady_since, ids });
+        if let Some(fault) = leader.writer.take_faults().first() {
+            return self.violated(format!("the leader has met a bug: {fault}"));
+        }
+        match step {
             Some(Step::Write(mut batch)) => {
                 let term = leader.term;
                 if skep_access::guard_rollbacks(&view, &mut batch).is_err() {

@@ -8,42 +8,43 @@ use skep_access::Caller;
 use skep_kube::verbs;
 use skep_model::Timestamp;
 use skep_model::kubernetes::ObjectName;
+use skep_node::{LeaderLoop, LoopHandle, LoopSpec, NodeError};
 use skep_os::clock::now;
-use tokio::time::{Instant, sleep, timeout};
+use skep_store::View;
+use tokio::time::{Instant, sleep};
 
 use super::answer::{Result, status_of};
 use super::face::{Face, off_thread};
 use super::writes::is_overtaken;
+use crate::boxed;
 
-/// Debounce time: changes within it are handled together. It grows with the time that a sweep takes.
-const MIN_PAUSE: Duration = Duration::from_millis(20);
+const LOOP: LoopSpec = LoopSpec { debounce: Duration::from_millis(20), ..LoopSpec::named("kubernetes-cleanup") };
+/// The pause after a sweep grows with the time that it has taken, up to this limit.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 4;
 
 pub(super) async fn run(face: Arc<Face>) {
-    let mut changes = face.node().changes();
-    let mut last_failure = String::new();
-    let mut refused = BTreeSet::new();
-    loop {
-        changes.mark_unchanged();
+    let loops = face.node().loops().clone();
+    loops.drive(LOOP, Box::new(move || Box::new(Sweeper { face: face.clone(), refused: BTreeSet::new() }))).await;
+}
+
+struct Sweeper {
+    face: Arc<Face>,
+    refused: BTreeSet<ObjectName>,
+}
+
+#[boxed]
+impl LeaderLoop for Sweeper {
+    async fn step(&mut self, view: View, _: &LoopHandle) -> std::result::Result<Option<Timestamp>, NodeError> {
         let began = Instant::now();
-        let due = round(&face, &mut refused).await.unwrap_or_else(|status| {
-            if status.message() != last_failure {
-                status.message().clone_into(&mut last_failure);
-                tracing::warn!(error = last_failure, "cannot clean up Kubernetes objects");
-            }
-            Some(now().plus(MAX_PAUSE))
-        });
-        sleep((began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
-        if let Ok(Err(_)) = timeout(due.map_or(Duration::MAX, |due| due.since(now())), changes.changed()).await {
-            return;
-        }
+        let due = round(&self.face, view, &mut self.refused).await;
+        sleep((began.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await;
+        due.map_err(|status| NodeError::Internal(status.message().to_owned()))
     }
 }
 
 /// Returns the time of the next round if nothing changes. The `refused` objects wait until all other work is done.
-async fn round(face: &Face, refused: &mut BTreeSet<ObjectName>) -> Result<Option<Timestamp>> {
-    let Some(view) = face.node().view_as_leader() else { return Ok(None) };
+async fn round(face: &Face, view: View, refused: &mut BTreeSet<ObjectName>) -> Result<Option<Timestamp>> {
     let skipped = refused.clone();
     let look = move || Ok((verbs::sweep(&view, now(), &skipped).is_some(), verbs::next_sweep(&view)));
     let (has_work, due) = off_thread(look).await?;

@@ -10,6 +10,7 @@ use skep_store::{Change, View};
 
 use super::{address, network, port};
 use crate::dirty::Dirty;
+use crate::faults::Part;
 use crate::plan::Plan;
 
 pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
@@ -19,9 +20,11 @@ pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
         plan.view().services().filter(wanted).filter(|s| !is_settled(plan.view(), s)).map(|s| s.id.clone()).collect();
     for id in pending {
         let Some(service) = plan.view().service(&id).cloned() else { continue };
-        if let Ok(endpoint) = endpoint(plan.view(), &service) {
-            plan.push(Change::SetEndpoint { service_id: id, endpoint });
-        }
+        plan.part(Part::Service(id.clone()), |plan| {
+            if let Ok(endpoint) = endpoint(plan.view(), &service) {
+                plan.push(Change::SetEndpoint { service_id: id, endpoint });
+            }
+        });
     }
 }
 

@@ -10,6 +10,7 @@ use skep_model::task::{NetworkAttachment, Task, TaskState};
 use skep_store::{Change, View};
 
 use super::{fixed, service};
+use crate::faults::Part;
 use crate::plan::Plan;
 
 /// Message of a task without addresses (swarmkit's text).
@@ -22,16 +23,15 @@ pub(crate) fn tasks(plan: &mut Plan) {
     let mut known: BTreeMap<ServiceId, Result<Vec<Arc<Network>>, String>> = BTreeMap::new();
     for task in pending {
         let Some(service) = plan.view().service(&task.service_id).cloned() else { continue };
-        let view = plan.view();
-        let networks = known.entry(service.id.clone()).or_insert_with(|| networks(view, &service)).clone();
-        match networks.and_then(|networks| attachments(plan, &task, &networks)) {
-            Ok(networks) => {
-                plan.push(Change::AllocateTask { task_id: task.id.clone(), networks });
-            }
-            Err(error) => {
-                plan.push(Change::SetTaskRemark { task_id: task.id.clone(), message: WAITING.into(), error });
-            }
-        }
+        plan.part(Part::Service(service.id.clone()), |plan| {
+            let view = plan.view();
+            let networks = known.entry(service.id.clone()).or_insert_with(|| networks(view, &service)).clone();
+            let task_id = task.id.clone();
+            plan.push(match networks.and_then(|networks| attachments(plan, &task, &networks)) {
+                Ok(networks) => Change::AllocateTask { task_id, networks },
+                Err(error) => Change::SetTaskRemark { task_id, message: WAITING.into(), error },
+            });
+        });
     }
 }
 

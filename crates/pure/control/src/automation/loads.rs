@@ -14,6 +14,7 @@ use skep_store::{Change, View};
 use super::autoscaler::{Advice, Autoscaler, Sample, Tasks};
 use super::meters::Meters;
 use crate::ctx::Ctx;
+use crate::faults::Fault;
 use crate::plan::Plan;
 use crate::stacks::is_rolling_out;
 
@@ -34,6 +35,8 @@ pub(crate) struct Loads {
     unwritten: BTreeMap<(ServiceId, u64), Comparison>,
     sampled_at: Timestamp,
     steady_since: Timestamp,
+    /// Kept until the writer takes them.
+    pub(crate) faults: Vec<Fault>,
 }
 
 impl Loads {
@@ -76,6 +79,7 @@ impl Loads {
             meters.0.keys().filter_map(|id| view.service(id)).for_each(|service| self.scale(&mut plan, service));
             self.store_comparisons(&mut plan);
         }
+        self.faults.extend(plan.take_faults());
         plan.conclude(Vec::new())
     }
 

@@ -24,15 +24,15 @@ use std::collections::BTreeSet;
 
 use skep_model::automation::cron::Cron;
 use skep_model::automation::scale::Scaling;
-use skep_model::node::{Availability, Node, NodeState};
 use skep_model::pod::NAME_SUFFIX_LENGTH;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
-use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
+use skep_model::{ServiceId, TaskId, Timestamp};
 use skep_store::{Change, LookupError, NewTask, SlotKey, View};
 
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
+use crate::faults::Part;
 use crate::fit::Vacancies;
 use crate::plan::Plan;
 
@@ -44,12 +44,16 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         let successors = dirty.services.iter().filter_map(|id| successor(plan.view(), id));
         successors.chain(dirty.services.iter().cloned()).collect()
     };
-    let mut reconciler = ServiceReconciler { plan, ids, fenced: false, vacancies: None };
+    let mut vacancies = None;
     for id in keys {
-        match reconciler.plan.view().service(&id).cloned() {
-            None => reap::removed_service(reconciler.plan, &id),
-            Some(service) => reconciler.reconcile(&service),
-        }
+        plan.part(Part::Service(id.clone()), |plan| match plan.view().service(&id).cloned() {
+            None => reap::removed_service(plan, &id),
+            Some(service) => {
+                let mut reconciler = ServiceReconciler { plan, ids, fenced: false, vacancies: vacancies.take() };
+                reconciler.reconcile(&service);
+                vacancies = reconciler.vacancies;
+            }
+        });
     }
 }
 
@@ -59,13 +63,13 @@ fn successor(view: &View, removed: &ServiceId) -> Option<ServiceId> {
     view.find_service(&task.service_name).ok().map(|service| service.id.clone())
 }
 
-/// Reconciles one service after the other.
+/// Reconciles one service.
 struct ServiceReconciler<'a> {
     plan: &'a mut Plan,
     ids: &'a mut dyn IdSource,
     /// Whether the service has tasks that must not run twice.
     fenced: bool,
-    /// Computed when the first task is found on a node that is down.
+    /// Computed when the first task is found on a node that is down, and handed on to the next service.
     vacancies: Option<Vacancies>,
 }
 

@@ -225,7 +225,7 @@ impl ServiceReconciler<'_> {
         let intent = Intent::RollBackFailedUpdate { service_id: service.id.clone(), status };
         let facts = Facts { now: self.plan.now(), ..Facts::default() };
         let is_planned = match admit(self.plan.view(), &Caller::OWNER, &intent, &facts) {
-            Ok(admitted) => admitted.batch.changes.into_iter().all(|change| self.plan.push(change)),
+            Ok(admitted) => admitted.batch.changes.into_iter().all(|change| self.plan.try_push(change).is_ok()),
             Err(Denied::Forbidden(reason)) => {
                 return Err(format!("not rolled back, because no admin chose that action: {reason:.500}"));
             }

@@ -30,6 +30,7 @@ use full_disk::Home;
 pub(crate) use moves::move_tasks;
 use spread::Candidates;
 
+use crate::faults::{Isolation, Part};
 use crate::fit::{NodeLoads, Refusal, Relations, Requirements, ServicePlacement};
 use crate::stacks::is_rolling_out;
 use crate::volumes::{ASKING, Copies, silent_nodes, unusable_claim};
@@ -58,7 +59,7 @@ enum Outcome {
 
 /// Assigns waiting tasks to nodes, or records why none fits. Only reads the View, and every returned change has an
 /// effect.
-pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
+pub(crate) fn assign(view: &View, now: Timestamp, isolation: &Isolation) -> Vec<Change> {
     // In the store's order, which the changes keep: neighbours in a batch share copied parts of the store.
     let waiting: Vec<&Task> =
         view.waiting_tasks().map(Arc::as_ref).filter(|t| t.status.state == TaskState::Pending).collect();
@@ -90,17 +91,19 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
         (Reverse((relations.priority(id), relations.group_of(id).len())), deployed_name(id))
     });
     for (service, templates) in services {
-        let mut placement = placer.nodes.placement(service);
-        for (spec_version, Template { fixed, free }) in templates {
-            placement.mark_failing(&placer.nodes, view.failures(service), spec_version, now);
-            for &(place, task) in &fixed {
-                placer.outcomes[place] = placer.fixed(view, &mut placement, task);
+        isolation.run(view, Part::Service(service.clone()), || {
+            let mut placement = placer.nodes.placement(service);
+            for (spec_version, Template { fixed, free }) in templates {
+                placement.mark_failing(&placer.nodes, view.failures(service), spec_version, now);
+                for &(place, task) in &fixed {
+                    placer.outcomes[place] = placer.fixed(view, &mut placement, task);
+                }
+                placer.free(view, &mut placement, &free);
+                if relations.may_evict(service) {
+                    placer.evict_for(view, &mut placement, &[fixed, free].concat());
+                }
             }
-            placer.free(view, &mut placement, &free);
-            if relations.may_evict(service) {
-                placer.evict_for(view, &mut placement, &[fixed, free].concat());
-            }
-        }
+        });
     }
     let Placer { nodes, outcomes, new_homes, evictions, .. } = placer;
     // The homes come first, so that no task is assigned without them if the decision needs several log entries.

@@ -396,14 +396,14 @@ proptest! {
         wishes.iter().enumerate().for_each(|(number, wish)| wish.create(&mut world, &format!("web{number}")));
         nodes.iter().for_each(|node| world.availability(node, Availability::Active));
 
-        let together = placed(assign(world.view(), world.now));
+        let together = placed(assign(world.view(), world.now, &crate::faults::Isolation::default()));
         let mut alone = Vec::new();
         let of = |world: &World, change: &Change| {
             let Change::AssignTask { task_id, .. } = change else { unreachable!() };
             let task = world.view().task(task_id).unwrap();
             (task.service_id.clone(), task.spec_version, task.id.clone())
         };
-        while let Some(first) = placed(assign(world.view(), world.now)).into_iter().min_by_key(|c| of(&world, c)) {
+        while let Some(first) = placed(assign(world.view(), world.now, &crate::faults::Isolation::default())).into_iter().min_by_key(|c| of(&world, c)) {
             world.apply(vec![first.clone()]);
             alone.push(first);
         }

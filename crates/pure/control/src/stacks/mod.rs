@@ -35,6 +35,7 @@ pub(crate) use self::lookup::{in_order, is_barred_migration, is_going_back, is_m
 pub use self::progress::{ServiceProgress, Step, progress};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
+use crate::faults::Part;
 use crate::plan::Plan;
 
 /// The result of one step of a phase.
@@ -48,14 +49,15 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     let view = plan.view().clone();
     let may_have_leftovers = dirty.everything || dirty.resources || dirty.world;
     for stack in view.all::<Stack>() {
+        let part = || Part::Stack(stack.name.to_owned());
         if stack.spec.is_busy(stack.status) {
-            advance(plan, &view, &stack, ids);
+            plan.part(part(), |plan| advance(plan, &view, &stack, ids));
         } else if may_have_leftovers {
-            leftovers::remove(plan, &view, &stack);
+            plan.part(part(), |plan| leftovers::remove(plan, &view, &stack));
         }
     }
     if dirty.everything && view.is_migrated() {
-        sweep::unused_versions(plan);
+        plan.part(Part::Step("the old secrets and configs"), sweep::unused_versions);
     }
 }
 

@@ -147,7 +147,7 @@ impl<'a> TakeBack<'a> {
             let message = format!("rollback of the stack to revision {}", self.good.number);
             let status =
                 UpdateStatus { state: UpdateState::RollbackStarted, started_at: now, completed_at: None, message };
-            self.plan.push(Change::RollbackService { service_id: live.id.clone(), status, automatic: true })
+            self.plan.try_push(Change::RollbackService { service_id: live.id.clone(), status, automatic: true }).is_ok()
         });
         if !is_rolled_back
             && let Err(refused) = converge(self.plan, &self.failed.stack, &self.good.content, old, self.ids)

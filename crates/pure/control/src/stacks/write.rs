@@ -95,7 +95,9 @@ fn release_ports(plan: &mut Plan, view: &View, stack: &str, content: &Content, s
             for endpoint in without.endpoint.iter_mut() {
                 endpoint.ports.retain(|port| !given_up.contains(&(port.protocol, port.published_port)));
             }
-            is_awaited |= plan.push(Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(without) });
+            let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(without) };
+            // After a refusal the port stays taken, which fails the deploy with that reason.
+            is_awaited |= plan.try_push(change).is_ok();
         } else if service.endpoint.as_ref().map(|endpoint| &endpoint.spec) != service.spec.endpoint.as_ref() {
             // The allocator frees the port in the next decision.
             is_awaited |= allocated.into_iter().any(|port| given_up.contains(&(port.protocol, port.published_port)));

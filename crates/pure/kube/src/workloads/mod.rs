@@ -1,6 +1,6 @@
 //! Workloads and their pods. Each stored workload is compiled to one service ([`service`]), whose rules the leader
-//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`pod_counts`]). Docker's services show as
-//! workloads, too ([`docker`]).
+//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`pod_counts`]). Docker's services show
+//! as workloads, too ([`docker`]).
 
 pub(crate) mod autoscalers;
 mod cells;

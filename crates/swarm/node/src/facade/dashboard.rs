@@ -78,12 +78,6 @@ impl Node {
         Some(self.view().ok()?.get::<Signer>(LOCAL_ISSUER)?.spec.key.clone())
     }
 
-    /// Returns `None` unless this host leads the swarm.
-    pub fn view_as_leader(&self) -> Option<skep_store::View> {
-        let leads = self.inner.manager().ok()?.consensus().leadership().borrow().is_leader;
-        self.view().ok().filter(|_| leads)
-    }
-
     /// Writes what a loop of this manager has found out. Nobody asked for it, so it has no line in the audit log.
     #[boxed]
     pub async fn write_status(&self, change: Change) -> skep_cluster::Result<()> {

@@ -51,6 +51,7 @@ use crate::boxed;
 use crate::config::NodeConfig;
 use crate::events::{EventFeed, EventsFrom, SwarmEvent};
 use crate::lifecycle::Inner;
+use crate::loops::Loops;
 use crate::sandboxes::NetSandboxes;
 use crate::stand_in::StandIn;
 
@@ -101,6 +102,11 @@ impl Node {
     /// Signals every change of this manager's view, of the leader, and of the managers' roles and reachability.
     pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.inner.events.changed.subscribe()
+    }
+
+    /// Returns the driver of the leader's loops.
+    pub fn loops(&self) -> &Loops {
+        &self.inner.config.loops
     }
 
     pub fn audit(&self) -> AuditLog {

@@ -33,6 +33,7 @@ use tonic::Status;
 use super::formats::Formats;
 use crate::clock::now;
 use crate::config::Timing;
+use crate::loops::LoopHandle;
 use crate::runtimes::computing;
 use confirm::{Confirmations, Lagging};
 use pending::PendingRequests;
@@ -117,9 +118,9 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(super) fn new() -> (Self, DispatcherTask) {
+    pub(super) fn new(handle: LoopHandle) -> (Self, DispatcherTask) {
         let (commands, receiver) = mpsc::channel(4096);
-        (Self { commands: commands.clone() }, DispatcherTask { commands: receiver, own: commands.downgrade() })
+        (Self { commands: commands.clone() }, DispatcherTask { commands: receiver, own: commands.downgrade(), handle })
     }
 
     pub(super) async fn open(&self, identity: Identity, hello: Hello, peer: IpAddr) -> Result<Opened, Status> {
@@ -180,6 +181,7 @@ pub(super) struct DispatcherTask {
     commands: mpsc::Receiver<Command>,
     /// For background work of this task, which reports back to it.
     own: mpsc::WeakSender<Command>,
+    handle: LoopHandle,
 }
 
 struct State {
@@ -293,6 +295,7 @@ impl DispatcherTask {
                 state.dispatch();
             }
             state.confirmations.answer(&state.nodes, &state.consensus.view());
+            self.handle.succeeded();
             if is_large {
                 tokio::time::sleep(LARGE_SWARM_PAUSE).await;
             }

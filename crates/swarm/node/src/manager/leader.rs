@@ -1,148 +1,150 @@
 //! Leadership as one value: created when this manager is elected, and dropped, with all its tasks and timers, when it
-//! no longer leads. [`skep_control::Writer`] decides what to write; this module writes it.
+//! no longer leads. The loops of higher crates follow it through [`Loops`](crate::loops::Loops).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use skep_consensus::{Consensus, Notice, ProposeError};
-use skep_control::large_swarm::is_large;
-use skep_control::{Ctx, Step, Writer};
-use skep_store::Batch;
-use tokio::sync::{mpsc, oneshot};
+use futures_util::future::BoxFuture;
+use skep_consensus::Consensus;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::dispatcher::{Dispatcher, DispatcherTask, Input};
+use super::dispatcher::Dispatcher;
 use super::roles::{self, Roster};
+use super::writer::WriterTask;
 use super::{ManagerConfig, migration, root};
-use crate::audit::AuditLog;
-use crate::clock::{SteadyClock, now};
-use crate::runtimes::computing;
+use crate::loops::{LoopHandle, LoopSpec, MakeLoop, Reign};
+use crate::proxy::certificates;
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
 const INBOX: usize = 32_768;
 
-pub(super) struct Leader {
-    pub(super) dispatcher: Dispatcher,
+/// Creates a [`Leader`] on election and drops it when this manager no longer leads.
+pub(super) async fn lead(
+    consensus: Consensus,
+    roster: Arc<Roster>,
+    config: ManagerConfig,
+    dispatcher: watch::Sender<Option<Dispatcher>>,
     cancel: CancellationToken,
+) {
+    let mut leadership = consensus.leadership();
+    let mut leading: Option<((u64, u64), Leader)> = None;
+    loop {
+        let reign = leadership.borrow_and_update().current_reign();
+        if leading.as_ref().map(|(reign, _)| *reign) != reign {
+            if let Some(((term, _), leader)) = leading.take() {
+                tracing::info!(term, "leadership ended");
+                leader.stop().await;
+            }
+            if let Some(reign @ (term, _)) = reign {
+                tracing::info!(term, "leading");
+                leading = Some((reign, Leader::start(&consensus, &roster, term, &config, &dispatcher)));
+            }
+        }
+        tokio::select! {
+            () = cancel.cancelled() => break,
+            changed = leadership.changed() => if changed.is_err() { break },
+        }
+    }
+    if let Some((_, leader)) = leading {
+        leader.stop().await;
+    }
+}
+
+struct Leader {
+    core: Core,
     tasks: TaskTracker,
 }
 
 impl Leader {
-    pub(super) fn start(consensus: Consensus, roster: Arc<Roster>, term: u64, config: &ManagerConfig) -> Self {
-        let (timing, gossip) = (config.timing, config.gossip.clone());
-        let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let (inbox, inputs) = mpsc::channel(INBOX);
-        let (dispatcher, task): (Dispatcher, DispatcherTask) = Dispatcher::new();
-        tasks.spawn(task.run(consensus.clone(), inbox, timing, gossip, roster.formats(), cancel.clone()));
-        let audit = config.audit.clone();
-        let mut writer =
-            Loop { consensus: consensus.clone(), term, writer: Writer::new(term), clock: SteadyClock::new(), audit };
-        let decide = cancel.clone().run_until_cancelled_owned(async move { writer.run(inputs).await });
-        tasks.spawn_on(decide, &config.runtimes.main);
-        if let Some(proxy) = config.proxy.clone() {
-            let keep = crate::proxy::certificates::run(consensus.clone(), term, proxy).boxed();
-            tasks.spawn_on(cancel.clone().run_until_cancelled_owned(keep), &config.runtimes.main);
+    fn start(
+        consensus: &Consensus,
+        roster: &Arc<Roster>,
+        term: u64,
+        config: &ManagerConfig,
+        dispatcher: &watch::Sender<Option<Dispatcher>>,
+    ) -> Self {
+        let reign = Reign { consensus: consensus.clone(), term, is_over: CancellationToken::new() };
+        config.loops.set_reign(Some(reign.clone()));
+        let core = Core { reign, roster: roster.clone(), config: config.clone(), dispatcher: dispatcher.clone() };
+        let leader = Self { core, tasks: TaskTracker::new() };
+        leader.tasks.spawn(leader.core.clone().run());
+        if let Some(proxy) = &config.proxy {
+            leader.drive(certificates::LOOP, certificates::make(consensus, term, proxy), &config.runtimes.main);
         }
-        tasks.spawn(cancel.clone().run_until_cancelled_owned(migration::run(consensus.clone(), term)));
-        tasks.spawn(root::run(consensus, term, cancel.clone()));
-        tasks.spawn(roles::run(roster, term, cancel.clone()));
-        tasks.close();
-        Self { dispatcher, cancel, tasks }
+        leader.drive(migration::LOOP, migration::make(consensus, term), &Handle::current());
+        leader.drive(root::LOOP, root::make(consensus, term), &Handle::current());
+        leader.drive(roles::LOOP, roles::make(roster, term), &Handle::current());
+        leader.tasks.close();
+        leader
     }
 
-    pub(super) async fn stop(self) {
-        self.cancel.cancel();
-        self.tasks.wait().await;
+    fn drive(&self, spec: LoopSpec, make: MakeLoop, runtime: &Handle) {
+        let (loops, reign) = (self.core.config.loops.clone(), self.core.reign.clone());
+        self.tasks.spawn_on(async move { loops.drive_in(reign, spec, &make).await }, runtime);
+    }
+
+    async fn stop(self) {
+        let tasks = self.tasks.clone();
+        drop(self);
+        tasks.wait().await;
     }
 }
 
 impl Drop for Leader {
     fn drop(&mut self) {
-        self.cancel.cancel();
+        self.core.reign.is_over.cancel();
+        self.core.dispatcher.send_replace(None);
+        self.core.config.loops.set_reign(None);
     }
 }
 
-/// Drives [`Writer`].
-struct Loop {
-    consensus: Consensus,
-    term: u64,
-    writer: Writer<oneshot::Sender<()>>,
-    clock: SteadyClock,
-    audit: AuditLog,
+/// The dispatcher and the writer. Each holds a part of the nodes' reports, so after a panic of one both start again,
+/// and the nodes open new sessions as with a new leader.
+#[derive(Clone)]
+struct Core {
+    reign: Reign,
+    roster: Arc<Roster>,
+    config: ManagerConfig,
+    dispatcher: watch::Sender<Option<Dispatcher>>,
 }
 
-impl Loop {
-    /// Runs until leadership is over.
-    async fn run(&mut self, mut inputs: mpsc::Receiver<Input>) {
-        let mut events = self.consensus.events();
-        loop {
-            while let Ok(input) = inputs.try_recv() {
-                self.writer.input(input);
+impl Core {
+    async fn run(self) {
+        let mut is_restart = false;
+        while let Some(pause) = self.run_once(is_restart).await {
+            if self.reign.is_over.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                return;
             }
-            while let Some(Some(notice)) = events.next().now_or_never() {
-                self.note(&notice);
-            }
-            match self.next() {
-                Some(Step::Write(batch)) => {
-                    let Some(applied) = self.write(batch).await else { return };
-                    let written = self.writer.wrote(applied, now());
-                    written.done.into_iter().for_each(|waits| _ = waits.send(()));
-                    if !written.pause.is_zero() {
-                        tokio::time::sleep(written.pause).await;
-                    }
-                }
-                Some(Step::Wait(rest)) => tokio::select! {
-                    input = inputs.recv() => match input {
-                        Some(input) => self.writer.input(input),
-                        None => return,
-                    },
-                    notice = events.next() => match notice {
-                        Some(notice) => self.note(&notice),
-                        None => return,
-                    },
-                    () = tokio::time::sleep(rest) => self.writer.due(),
-                },
-                None => return,
-            }
+            is_restart = true;
         }
     }
 
-    fn note(&mut self, notice: &Notice) {
-        match notice {
-            Notice::Applied { events, .. } => self.writer.note(events),
-            Notice::Resync { .. } => self.writer.note_all(),
-        }
-    }
+    /// Returns the pause before the next start if one of the two has panicked.
+    async fn run_once(&self, is_restart: bool) -> Option<Duration> {
+        let Self { reign: Reign { consensus, term, is_over }, config, .. } = self;
+        let cancel = is_over.child_token();
+        let (inbox, inputs) = mpsc::channel(INBOX);
+        let (dispatcher, task) = Dispatcher::new(config.loops.handle("dispatcher"));
+        self.dispatcher.send_replace(Some(dispatcher));
+        let (timing, gossip, formats) = (config.timing, config.gossip.clone(), self.roster.formats());
+        let dispatch = task.run(consensus.clone(), inbox, timing, gossip, formats, cancel.clone());
+        let dispatch = watched(config.loops.handle("dispatcher"), dispatch.boxed(), cancel.clone());
 
-    fn next(&mut self) -> Option<Step> {
-        let view = self.consensus.view();
-        let (now, steady_since) = self.clock.read();
-        let mut decide = || self.writer.next(&view, &mut Ctx { now, steady_since, ids: &mut rand::random::<u128> });
-        if is_large(&view) { computing(decide) } else { decide() }
-    }
+        let writer = WriterTask::new(consensus.clone(), *term, config.audit.clone(), config.loops.handle("decisions"));
+        let write = cancel.clone().run_until_cancelled_owned(writer.run(inputs, is_restart)).map(drop);
+        let write = config.runtimes.main.spawn(watched(config.loops.handle("decisions"), write.boxed(), cancel));
 
-    /// Returns whether the batch was applied, or `None` if leadership is over or about to be.
-    async fn write(&self, mut batch: Batch) -> Option<bool> {
-        let Ok(lines) = skep_access::guard_rollbacks(&self.consensus.view(), &mut batch) else { return Some(false) };
-        match self.consensus.propose_as_leader(self.term, batch).await {
-            Ok(applied) => {
-                self.audit.record(applied.index, &lines);
-                Some(true)
-            }
-            Err(ProposeError::Refused(refused)) => {
-                tracing::debug!(reason = %refused, "batch refused");
-                Some(false)
-            }
-            Err(ProposeError::TooLarge { bytes, limit }) => {
-                tracing::error!(bytes, limit, "batch exceeds the size limit of a log entry");
-                Some(false)
-            }
-            Err(ProposeError::Interrupted { .. }) => Some(false),
-            Err(error) => {
-                tracing::debug!(%error, "leadership is over");
-                None
-            }
-        }
+        let (dispatched, written) = tokio::join!(dispatch, write);
+        self.dispatcher.send_replace(None);
+        dispatched.max(written.ok().flatten())
     }
+}
+
+/// Runs one of the two, and ends the other if it panics.
+async fn watched(handle: LoopHandle, work: BoxFuture<'static, ()>, cancel: CancellationToken) -> Option<Duration> {
+    handle.run_once(work).await.inspect_err(|_| cancel.cancel()).err()
 }

@@ -21,6 +21,7 @@ mod roles;
 mod root;
 mod rpc;
 mod setup;
+mod writer;
 mod writes;
 
 pub(crate) use dispatcher::{Dispatcher, TunnelEnds};
@@ -55,12 +56,12 @@ use crate::clock::now;
 use crate::config::{NodeConfig, Timing};
 use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
 use crate::failed_call::cause;
+use crate::loops::Loops;
 use crate::proxy::HostProxy;
 use crate::runtimes::{Runtimes, spawning_on};
 use crate::state::{SavedState, StateFiles};
 use calls::Calls;
 use formats::Formats;
-use leader::Leader;
 use peers::PeerPool;
 
 /// The parts of a node that its manager uses, too.
@@ -89,6 +90,7 @@ pub(crate) struct ManagerConfig {
     pub(crate) gossip: Gossip,
     pub(crate) proxy: Option<Arc<HostProxy>>,
     pub(crate) audit: AuditLog,
+    pub(crate) loops: Loops,
 }
 
 impl ManagerConfig {
@@ -108,6 +110,7 @@ impl ManagerConfig {
             format: config.format,
             events: events.clone(),
             audit: AuditLog::new(&config.data_root),
+            loops: config.loops.clone(),
             gossip: gossip.clone(),
             proxy,
         })
@@ -156,7 +159,7 @@ impl Manager {
             stopped: Mutex::new(false),
             config,
         });
-        tasks.spawn(lead(consensus.clone(), roster.clone(), manager.config.clone(), sender, cancel.clone()));
+        tasks.spawn(leader::lead(consensus.clone(), roster.clone(), manager.config.clone(), sender, cancel.clone()));
         tasks.spawn(peers::ping_all(peers, consensus.clone(), cancel.clone()));
         tasks.spawn(lock::follow(consensus.clone(), manager.config.certificates.clone(), cancel.clone()));
         let signal = signal_roles(consensus.clone(), manager.config.events.clone());
@@ -348,43 +351,6 @@ impl Drop for Manager {
 
 fn internal(error: impl std::fmt::Display) -> NodeError {
     NodeError::Internal(error.to_string())
-}
-
-/// Creates a [`Leader`] on election and drops it when this manager no longer leads.
-async fn lead(
-    consensus: Consensus,
-    roster: Arc<Roster>,
-    config: ManagerConfig,
-    dispatcher: watch::Sender<Option<Dispatcher>>,
-    cancel: CancellationToken,
-) {
-    let mut leadership = consensus.leadership();
-    let mut leading: Option<((u64, u64), Leader)> = None;
-    loop {
-        let reign = leadership.borrow_and_update().current_reign();
-        if leading.as_ref().map(|(reign, _)| *reign) != reign {
-            dispatcher.send_replace(None);
-            if let Some(((term, _), leader)) = leading.take() {
-                tracing::info!(term, "leadership ended");
-                leader.stop().await;
-            }
-            if let Some(reign @ (term, _)) = reign {
-                tracing::info!(term, "leading");
-
-                let leader = Leader::start(consensus.clone(), roster.clone(), term, &config);
-                dispatcher.send_replace(Some(leader.dispatcher.clone()));
-                leading = Some((reign, leader));
-            }
-        }
-        tokio::select! {
-            () = cancel.cancelled() => break,
-            changed = leadership.changed() => if changed.is_err() { break },
-        }
-    }
-    dispatcher.send_replace(None);
-    if let Some((_, leader)) = leading {
-        leader.stop().await;
-    }
 }
 
 /// Wakes the readers of [`crate::Node::changes`]. A promotion ends in consensus, with no change of the view.

@@ -8,17 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skep_consensus::{Consensus, Error, EventStream, MemberRole, Notice, Peer, ProposeError};
+use skep_consensus::{Consensus, Error, MemberRole, Peer, ProposeError};
 use skep_control::membership::{self, Members, RoleStep};
-use skep_model::NodeId;
 use skep_model::node::{ManagerInfo, Reachability, Role};
+use skep_model::{NodeId, Timestamp};
 use skep_os::locked;
 use skep_store::{Batch, Change, View};
-use tokio_util::sync::CancellationToken;
 
 use super::formats::Formats;
 use super::peers::PeerPool;
+use crate::boxed;
 use crate::clock::now;
+use crate::loops::{LeaderLoop, LoopHandle, LoopSpec, MakeLoop};
 
 /// Retry delay, as in swarmkit's role manager.
 const RETRY: Duration = Duration::from_secs(1);
@@ -203,34 +204,34 @@ impl Roster {
     }
 }
 
-/// Runs while this manager leads `term`.
-pub(super) async fn run(roster: Arc<Roster>, term: u64, cancel: CancellationToken) {
-    let mut events = roster.consensus.events();
-    loop {
-        let round = async {
-            let mut tried = Vec::new();
-            while let Some(step) = roster.steps().into_iter().find(|step| !tried.contains(step)) {
-                if let Err(error) = roster.perform(term, step.clone()).await {
-                    tracing::warn!(?step, %error, "cannot change the managers yet");
-                }
-                tried.push(step);
-            }
-            tokio::time::timeout(RETRY, role_news(&mut events)).await.unwrap_or(true)
-        };
-        let goes_on = tokio::select! { () = cancel.cancelled() => false, goes_on = round => goes_on };
-        if !goes_on {
-            return;
-        }
-    }
+pub(super) const LOOP: LoopSpec = LoopSpec {
+    name: "managers",
+    debounce: Duration::ZERO,
+    is_concerned: |event| membership::changes_roles(std::slice::from_ref(event)),
+};
+
+pub(super) fn make(roster: &Arc<Roster>, term: u64) -> MakeLoop {
+    let roster = roster.clone();
+    Box::new(move || Box::new(Roles { roster: roster.clone(), term }))
 }
 
-/// Waits until a node's role changes. Returns false if the event stream has ended.
-async fn role_news(events: &mut EventStream) -> bool {
-    while let Some(notice) = events.next().await {
-        let Notice::Applied { events, .. } = notice else { return true };
-        if membership::changes_roles(&events) {
-            return true;
+struct Roles {
+    roster: Arc<Roster>,
+    term: u64,
+}
+
+#[boxed]
+impl LeaderLoop for Roles {
+    /// The members of consensus change without an event, so a step is always due.
+    async fn step(&mut self, _: View, _: &LoopHandle) -> skep_cluster::Result<Option<Timestamp>> {
+        let (mut tried, mut failure) = (Vec::new(), None);
+        while let Some(step) = self.roster.steps().into_iter().find(|step| !tried.contains(step)) {
+            if let Err(error) = self.roster.perform(self.term, step.clone()).await {
+                tracing::warn!(?step, %error, "cannot change the managers yet");
+                failure = Some(super::internal(error));
+            }
+            tried.push(step);
         }
+        failure.map_or(Ok(Some(now().plus(RETRY))), Err)
     }
-    false
 }

@@ -8,32 +8,38 @@ use std::time::Duration;
 use skep_cluster::Result;
 use skep_cluster::ca::{finish, issuer_of};
 use skep_consensus::Consensus;
-use skep_store::{Batch, Change, ObjectKey, View};
-use tokio_util::sync::CancellationToken;
+use skep_model::Timestamp;
+use skep_store::{Batch, Change, Object, ObjectKey, View};
 
+use super::internal;
+use crate::boxed;
 use crate::clock::now;
+use crate::loops::{LeaderLoop, LoopHandle, LoopSpec, MakeLoop};
 
-/// Check interval during a rotation. That of swarmkit's reconciler is three seconds.
-const PERIOD: Duration = Duration::from_secs(1);
+pub(super) const LOOP: LoopSpec = LoopSpec {
+    debounce: Duration::ZERO,
+    is_concerned: |event| matches!(event.object, Object::Cluster(..) | Object::Node(..)),
+    ..LoopSpec::named("root-rotation")
+};
 
-pub(super) async fn run(consensus: Consensus, term: u64, cancel: CancellationToken) {
-    let mut events = consensus.events();
-    loop {
-        match due(&consensus.view()) {
-            Ok(None) => {}
-            Ok(Some(batch)) => match consensus.propose_as_leader(term, batch).await {
-                Ok(_) => tracing::info!("the swarm's root certificate was rotated"),
-                // The state has changed in the meantime. The next round tries again.
-                Err(error) => tracing::debug!(%error, "cannot end the rotation of the root yet"),
-            },
-            Err(error) => tracing::error!(%error, "cannot end the rotation of the root"),
+pub(super) fn make(consensus: &Consensus, term: u64) -> MakeLoop {
+    let consensus = consensus.clone();
+    Box::new(move || Box::new(RootRotation { consensus: consensus.clone(), term }))
+}
+
+struct RootRotation {
+    consensus: Consensus,
+    term: u64,
+}
+
+#[boxed]
+impl LeaderLoop for RootRotation {
+    async fn step(&mut self, view: View, _: &LoopHandle) -> Result<Option<Timestamp>> {
+        if let Some(batch) = due(&view)? {
+            self.consensus.propose_as_leader(self.term, batch).await.map_err(internal)?;
+            tracing::info!("the swarm's root certificate was rotated");
         }
-        let rotates = consensus.view().cluster().is_some_and(|cluster| cluster.root_ca.rotation.is_some());
-        tokio::select! {
-            () = cancel.cancelled() => return,
-            () = tokio::time::sleep(PERIOD), if rotates => {}
-            notice = events.next() => if notice.is_none() { return },
-        }
+        Ok(None)
     }
 }
 

@@ -39,8 +39,9 @@ impl Manager {
         Ok(index)
     }
 
-    /// Commits a batch in the form that the swarm stores.
-    pub(crate) async fn settle(&self, batch: Batch) -> Result<u64> {
+    /// Commits a batch in the form that the swarm stores. That of a leader's loop names its term.
+    pub(crate) async fn settle(&self, mut batch: Batch) -> Result<u64> {
+        batch.guard.term = batch.guard.term.or_else(crate::loops::term_of_caller);
         let view = self.view();
         let writes_resources =
             batch.changes.iter().any(|change| matches!(change, Change::Put(_) | Change::Delete { .. }));

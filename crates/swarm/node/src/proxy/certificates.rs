@@ -3,11 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use skep_consensus::{Consensus, Notice, ProposeError};
+use skep_cluster::NodeError;
+use skep_consensus::{Consensus, ProposeError};
 use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, current_chain, outcome};
 use skep_control::routing::Routing;
+use skep_model::Timestamp;
 use skep_model::certificate::{Challenge, LOCAL_ISSUER, Signer};
 use skep_model::error::sentence;
 use skep_model::resource::Resource;
@@ -18,7 +21,9 @@ use skep_routes::settings::Resolver;
 use skep_store::{Batch, Change, Refused, View};
 
 use super::HostProxy;
+use crate::boxed;
 use crate::clock::now;
+use crate::loops::{LeaderLoop, LoopHandle, LoopSpec, MakeLoop};
 
 /// The reason why a certificate was not issued or stored, which `skep proxy` shows.
 #[derive(Debug, thiserror::Error)]
@@ -53,60 +58,62 @@ enum Done {
     Inquiries(Vec<(Inquiry, Suggestion)>),
 }
 
-/// Longest sleep, in case the clock jumps.
-const MAX_REST: Duration = Duration::from_secs(3600);
-/// Debounce time: changes within it are handled together.
-const DEBOUNCE: Duration = Duration::from_millis(20);
+pub(crate) const LOOP: LoopSpec =
+    LoopSpec { name: "certificates", debounce: Duration::from_millis(20), is_concerned: Keeper::cares_about };
 
 /// See [`skep_control::certificates::Describe`].
 pub(crate) fn describe(bundle: &str) -> Option<Validity> {
     pem::describe(bundle).ok()
 }
 
-pub(crate) async fn run(consensus: Consensus, term: u64, proxy: Arc<HostProxy>) {
-    let mut events = consensus.events();
-    let orders = Orders { consensus, term, proxy, registration: tokio::sync::Mutex::default() };
-    let mut keeper = Keeper::default();
-    let mut lanes = FuturesUnordered::new();
-    loop {
-        while let Some(Some(_)) = events.next().now_or_never() {}
-        let view = orders.consensus.view();
-        let decision = orders.with_facts(|facts| keeper.decide(&view, facts));
+pub(crate) fn make(consensus: &Consensus, term: u64, proxy: &Arc<HostProxy>) -> MakeLoop {
+    let (consensus, proxy) = (consensus.clone(), proxy.clone());
+    let orders = Arc::new(Orders { consensus, term, proxy, registration: tokio::sync::Mutex::default() });
+    Box::new(move || {
+        Box::new(Certificates { orders: orders.clone(), keeper: Keeper::default(), lanes: FuturesUnordered::new() })
+    })
+}
+
+struct Certificates {
+    orders: Arc<Orders>,
+    keeper: Keeper,
+    lanes: FuturesUnordered<BoxFuture<'static, Done>>,
+}
+
+#[boxed]
+impl LeaderLoop for Certificates {
+    async fn step(&mut self, view: View, _: &LoopHandle) -> skep_cluster::Result<Option<Timestamp>> {
+        let orders = &self.orders;
+        let decision = orders.with_facts(|facts| self.keeper.decide(&view, facts));
         super::release_memory(Routing::of(&view).services.values());
-        for change in decision.cleanup {
-            if let Err(error) = orders.write(|_| change.clone()).await {
-                tracing::debug!(%error, "cannot remove an unneeded certificate or challenge");
-            }
-        }
         drop(view);
-        if decision.needs_local_authority
-            && let Err(error) = orders.authority(LOCAL_ISSUER).await
-        {
-            tracing::warn!(%error, "cannot make the swarm's local authority");
-        }
         for (lane, list) in decision.orders {
-            lanes.push(orders.carry_out(lane, list).boxed());
+            let orders = orders.clone();
+            self.lanes.push(async move { orders.carry_out(lane, list).await }.boxed());
         }
         if !decision.inquiries.is_empty() {
-            lanes.push(inquire(decision.inquiries).boxed());
+            self.lanes.push(inquire(decision.inquiries).boxed());
         }
-        let rest = decision.wake_at.map_or(MAX_REST, |at| at.since(now()).min(MAX_REST));
-        let change = async {
-            while events.next().await.is_some_and(|notice| !matters(&notice)) {}
-            tokio::time::sleep(DEBOUNCE).await;
-        };
-        tokio::select! {
-            Some(done) = lanes.next() => match done {
-                Done::Orders { lane, are_stored, outage } => {
-                    if let Some(pause) = outage {
-                        keeper.unavailable(lane, pause, now());
-                    }
-                    keeper.finished(lane, are_stored, now());
+        let mut outcome = Ok(decision.wake_at);
+        for change in decision.cleanup {
+            outcome = orders.write(|_| change.clone()).await.and(outcome);
+        }
+        if decision.needs_local_authority {
+            outcome = orders.authority(LOCAL_ISSUER).await.and(outcome);
+        }
+        outcome.map_err(|error| NodeError::Internal(sentence(&error)))
+    }
+
+    async fn work_ended(&mut self) {
+        match self.lanes.next().await {
+            Some(Done::Orders { lane, are_stored, outage }) => {
+                if let Some(pause) = outage {
+                    self.keeper.unavailable(lane, pause, now());
                 }
-                Done::Inquiries(answers) => keeper.answered(answers, now()),
-            },
-            () = change => {}
-            () = tokio::time::sleep(rest) => {}
+                self.keeper.finished(lane, are_stored, now());
+            }
+            Some(Done::Inquiries(answers)) => self.keeper.answered(answers, now()),
+            None => std::future::pending().await,
         }
     }
 }
@@ -124,13 +131,6 @@ async fn inquire(inquiries: Vec<Inquiry>) -> Done {
         answers.push((inquiry, suggestion));
     }
     Done::Inquiries(answers)
-}
-
-fn matters(notice: &Notice) -> bool {
-    match notice {
-        Notice::Applied { events, .. } => events.iter().any(Keeper::cares_about),
-        Notice::Resync { .. } => true,
-    }
 }
 
 struct Orders {

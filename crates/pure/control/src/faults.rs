@@ -1,0 +1,177 @@
+//! Keeps a bug that concerns one object from stopping the decisions about all others.
+//!
+//! A decision names each [`Part`] that it works on. If it panics, it is made again from the start without that part, so
+//! nothing half planned is written. The cost is one more decision for each bad part, and none otherwise.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+
+use skep_model::ServiceId;
+use skep_store::{Refused, View};
+
+use crate::ctx::Decision;
+
+/// Most parts that one decision is repeated without. With more, the bug is not that of single objects.
+const MAX_SKIPPED: usize = 32;
+
+/// A piece of a decision that can be left out.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    /// A step of [`tick()`](crate::tick()), by the name that people read.
+    Step(&'static str),
+    /// The steps about volumes. Without them nothing is decided about a service that mounts anything.
+    Volumes,
+    Service(ServiceId),
+    Stack(String),
+}
+
+/// A bug that a decision has met.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// The decision about `subject` has panicked, and was left out.
+    Panic { subject: String },
+    /// The store has refused a change that was planned as valid.
+    Refused { subject: String, reason: String },
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Panic { subject } => write!(f, "it panicked on {subject}"),
+            Self::Refused { subject, reason } => write!(f, "its change of {subject} was refused: {reason}"),
+        }
+    }
+}
+
+/// The parts that a decision leaves out, the one that it works on, and its faults so far.
+#[derive(Default)]
+pub(crate) struct Isolation {
+    skipped: BTreeSet<Part>,
+    current: RefCell<Option<Part>>,
+    faults: RefCell<BTreeSet<Fault>>,
+}
+
+impl Isolation {
+    /// Runs `decide` until it passes without a panic.
+    pub(crate) fn decide(view: &View, mut decide: impl FnMut(&Rc<Self>) -> Decision) -> Decision {
+        let (mut skipped, mut faults) = (BTreeSet::new(), BTreeSet::new());
+        loop {
+            let isolation = Rc::new(Self { skipped: skipped.clone(), faults: faults.into(), ..Self::default() });
+            // A failed attempt leaves nothing behind: its plan is dropped, and the view does not change.
+            if let Ok(decision) = catch_unwind(AssertUnwindSafe(|| decide(&isolation))) {
+                return decision;
+            }
+            faults = isolation.take_faults();
+            faults.insert(Fault::Panic { subject: isolation.subject(view) });
+            if !isolation.current.take().is_some_and(|part| skipped.insert(part)) || skipped.len() > MAX_SKIPPED {
+                return Decision { faults, ..Decision::default() };
+            }
+        }
+    }
+
+    /// Does the work of a part, unless that is left out.
+    pub(crate) fn run(&self, view: &View, part: Part, work: impl FnOnce()) {
+        if !self.skips(view, &part) {
+            self.enter(part, work);
+        }
+    }
+
+    pub(crate) fn enter(&self, part: Part, work: impl FnOnce()) {
+        let outer = self.current.replace(Some(part));
+        work();
+        self.current.replace(outer);
+    }
+
+    pub(crate) fn skips(&self, view: &View, part: &Part) -> bool {
+        let has_mounts = |id| view.service(id).is_none_or(|service| service.spec.task.mounts().next().is_some());
+        self.skipped.contains(part)
+            || matches!(part, Part::Service(id) if self.skipped.contains(&Part::Volumes) && has_mounts(id))
+    }
+
+    pub(crate) fn note_refusal(&self, view: &View, refused: &Refused) {
+        self.faults.borrow_mut().insert(Fault::Refused { subject: self.subject(view), reason: refused.to_string() });
+    }
+
+    pub(crate) fn take_faults(&self) -> BTreeSet<Fault> {
+        self.faults.take()
+    }
+
+    fn subject(&self, view: &View) -> String {
+        match &*self.current.borrow() {
+            None => "the swarm".to_owned(),
+            Some(Part::Step(name)) => (*name).to_owned(),
+            Some(Part::Volumes) => "the volumes".to_owned(),
+            Some(Part::Service(id)) => format!("service {}", view.service(id).map_or(id.as_str(), |it| &it.spec.name)),
+            Some(Part::Stack(name)) => format!("stack {name}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::task::Mount;
+    use skep_store::Change;
+
+    use super::*;
+    use crate::plan::Plan;
+    use crate::tests::World;
+    use crate::tick::tick_isolated;
+    use crate::{Ctx, Dirty, IdSource, SeededIds};
+
+    /// Decides with a source of ids that panics when it is first asked.
+    fn decide_with_one_panic(world: &World) -> Decision {
+        let (mut ids, mut is_first) = (SeededIds(99), true);
+        let mut ids = || if std::mem::take(&mut is_first) { panic!("injected") } else { ids.next_id() };
+        let mut ctx = Ctx { now: world.now, steady_since: world.steady_since, ids: &mut ids };
+        tick_isolated(world.view(), &Dirty::all(), &mut ctx)
+    }
+
+    fn services_with_new_tasks(decision: &Decision) -> Vec<&ServiceId> {
+        let created = decision.changes.iter().filter_map(|change| match change {
+            Change::CreateTask(task) => Some(&task.service_id),
+            _ => None,
+        });
+        created.collect()
+    }
+
+    #[test]
+    fn a_panic_about_one_service_leaves_the_others_their_tasks() {
+        let mut world = World::new(1);
+        world.settle();
+        let mut services = ["a", "b", "c"].map(|name| (world.create(name, |_| {}), name));
+        services.sort();
+        let decision = decide_with_one_panic(&world);
+        assert_eq!(Vec::from_iter(&decision.faults), [&Fault::Panic { subject: format!("service {}", services[0].1) }]);
+        assert_eq!(services_with_new_tasks(&decision), [&services[1].0, &services[2].0]);
+    }
+
+    #[test]
+    fn without_the_steps_about_volumes_no_service_with_mounts_is_decided() {
+        let mut world = World::new(1);
+        let plain = world.create("web", |_| {});
+        let with_data = world.create("db", |spec| spec.task.container.mounts.push(Mount::default()));
+        let isolation = Isolation { skipped: [Part::Volumes].into(), ..Isolation::default() };
+        assert!(isolation.skips(world.view(), &Part::Service(with_data)));
+        assert!(!isolation.skips(world.view(), &Part::Service(plain)));
+    }
+
+    #[test]
+    fn a_panic_outside_every_part_decides_nothing() {
+        let decision = Isolation::decide(&View::default(), |_| panic!("injected"));
+        assert_eq!(decision.changes, []);
+        assert_eq!(Vec::from_iter(decision.faults), [Fault::Panic { subject: "the swarm".to_owned() }]);
+    }
+
+    #[test]
+    fn a_refused_change_is_reported_with_its_subject() {
+        let world = World::new(1);
+        let mut plan = Plan::new(world.view(), world.now, world.steady_since);
+        let missing = Change::RemoveService { service_id: "missing".parse().unwrap() };
+        plan.part(Part::Stack("shop".to_owned()), |plan| plan.push(missing));
+        let faults = Vec::from_iter(plan.take_faults().iter().map(Fault::to_string));
+        assert_eq!(faults, ["its change of stack shop was refused: service missing not found"]);
+    }
+}
