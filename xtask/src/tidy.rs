@@ -29,14 +29,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-routes", &["skep-model"]),
     ("skep-paths", &["skep-model"]),
     ("skep-traefik", &["skep-routes", "skep-compose", "skep-model"]),
-    ("skep-proxy", &["skep-routes", "skep-os", "skep-model"]),
+    ("skep-proxy", &["skep-outbound", "skep-routes", "skep-os", "skep-model"]),
     ("skep-control", &["skep-access", "skep-routes", "skep-store", "skep-model"]),
     ("skep-agent", &["skep-model"]),
     ("skep-access", &["skep-agent", "skep-routes", "skep-store", "skep-model"]),
     ("skep-monitor", &["skep-control", "skep-routes", "skep-store", "skep-model"]),
     ("skep-kubeapi", &[]),
     ("skep-kube", &["skep-kubeapi", "skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
-    ("skep-telemetry", &["skep-os", "skep-model"]),
+    ("skep-telemetry", &["skep-outbound", "skep-os", "skep-model"]),
     ("skep-dashboard", &[]),
     (
         "skep-cli",
@@ -55,19 +55,24 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-consensus", &["skep-store", "skep-model"]),
     ("skep-os", &["skep-model"]),
     ("skep-client", &[]),
+    ("skep-outbound", &["skep-os"]),
     ("skep-mirror", &[]),
     ("skep-tarball", &[]),
     ("skep-installer", &["skep-os"]),
-    ("skep-backup", &["skep-mirror", "skep-os", "skep-model"]),
+    ("skep-backup", &["skep-outbound", "skep-mirror", "skep-os", "skep-model"]),
     ("skep-build", &["skep-model"]),
-    ("skep-builder", &["skep-build", "skep-engine", "skep-image", "skep-tarball", "skep-os", "skep-model"]),
-    ("skep-image", &["skep-build", "skep-tarball", "skep-os", "skep-model"]),
-    ("skep-engine", &["skep-client", "skep-image", "skep-tarball", "skep-os", "skep-model"]),
+    (
+        "skep-builder",
+        &["skep-outbound", "skep-build", "skep-engine", "skep-image", "skep-tarball", "skep-os", "skep-model"],
+    ),
+    ("skep-image", &["skep-outbound", "skep-build", "skep-tarball", "skep-os", "skep-model"]),
+    ("skep-engine", &["skep-outbound", "skep-client", "skep-image", "skep-tarball", "skep-os", "skep-model"]),
     ("skep-net", &["skep-paths", "skep-client", "skep-os", "skep-model"]),
-    ("skep-cluster", &["skep-control", "skep-store", "skep-os", "skep-model"]),
+    ("skep-cluster", &["skep-outbound", "skep-control", "skep-store", "skep-os", "skep-model"]),
     (
         "skep-node",
         &[
+            "skep-outbound",
             "skep-access",
             "skep-proxy",
             "skep-routes",
@@ -104,6 +109,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-deployer",
         &[
+            "skep-outbound",
             "skep-node",
             "skep-cluster",
             "skep-builder",
@@ -153,6 +159,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep",
         &[
+            "skep-outbound",
             "skep-installer",
             "skep-cli",
             "skep-telemetry",

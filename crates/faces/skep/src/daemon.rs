@@ -242,6 +242,7 @@ async fn serve(
     for folder in [&config.data_root, &config.exec_root] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
+    config.use_proxies();
     skep_telemetry::otlp::start(&skep_node::hostname());
     // Containers that start with the engine may mount it.
     let read_only = Listener::read_only(&config.exec_root)

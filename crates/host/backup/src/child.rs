@@ -65,6 +65,7 @@ impl Child {
         command.env("MALLOC_ARENA_MAX", "2");
         // rustic_core looks up the time zone for every time that it writes, and hosts should write the same trees.
         command.env("TZ", "UTC0");
+        command.envs(skep_outbound::environment());
 
         let (input, writes) = mpsc::channel(QUEUED_WRITES);
         let (sender, events) = mpsc::unbounded_channel();

@@ -16,6 +16,8 @@ pub struct BuildError {
     pub(crate) place: Option<(Arc<SourceFile>, Lines)>,
     /// Command and exit code of a `RUN` that failed.
     pub(crate) exit: Option<(String, i32)>,
+    /// An image or a download was not to be had. The same build may succeed later.
+    pub(crate) is_temporary: bool,
 }
 
 #[derive(Debug)]
@@ -36,7 +38,7 @@ pub(crate) fn unsupported(what: impl Display) -> BuildError {
 
 impl BuildError {
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
-        Self { kind, message: message.to_string(), place: None, exit: None }
+        Self { kind, message: message.to_string(), place: None, exit: None, is_temporary: false }
     }
 
     pub(crate) fn context(self, what: impl Display) -> Self {
@@ -70,7 +72,8 @@ impl From<skep_os::Interrupted> for BuildError {
 
 impl From<skep_image::ImageError> for BuildError {
     fn from(error: skep_image::ImageError) -> Self {
-        Self::new(error.kind(), error.sentence())
+        let is_temporary = error.is_without_verdict() || matches!(error, skep_image::ImageError::NotFound(_));
+        Self { is_temporary, ..Self::new(error.kind(), error.sentence()) }
     }
 }
 

@@ -35,6 +35,13 @@ pub enum PluginError {
     Refused { method: String, message: String },
 }
 
+impl PluginError {
+    /// Whether the plugin is there, but has not answered in time.
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::NoAnswer { source, .. } if source.is::<tokio::time::error::Elapsed>())
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Plugin {
     name: String,
@@ -57,12 +64,15 @@ impl Plugin {
         if has { Ok(plugin) } else { Err(missing()) }
     }
 
-    /// Returns the plugins that answer and have the interface.
+    /// Returns the plugins that answer and have the interface, and an error for each that was too slow to tell.
     #[boxed]
-    pub async fn all(interface: Interface) -> Vec<Self> {
+    pub async fn all(interface: Interface) -> Vec<Result<Self, PluginError>> {
         let mut all = Vec::new();
         for name in installed().keys() {
-            all.extend(Self::find(name, interface).await);
+            let found = Self::find(name, interface).await;
+            if found.as_ref().err().is_none_or(PluginError::is_timeout) {
+                all.push(found);
+            }
         }
         all
     }

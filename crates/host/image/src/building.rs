@@ -10,7 +10,6 @@ use skep_model::reference::Reference;
 use super::Result;
 use super::error::ImageError;
 use super::id::{DiffId, Digest, ImageId};
-use super::registry::Proxies;
 use super::state::Kept;
 use super::store::{ImageStore, Lease};
 
@@ -66,9 +65,5 @@ impl ImageStore {
     /// Returns an HTTP client with the daemon's proxies and root certificates.
     pub fn web_client(&self) -> Result<reqwest::Client> {
         self.inner.registries.settings().web_client()
-    }
-
-    pub fn proxies(&self) -> Proxies {
-        self.inner.registries.settings().config.proxies.clone()
     }
 }

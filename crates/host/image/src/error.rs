@@ -24,6 +24,10 @@ pub enum ImageError {
     /// The registry could not be reached, or its answer was invalid.
     #[error("{0}")]
     Registry(String),
+    /// A registry or another node was too slow, broke off, or has said that it cannot serve now. The image may exist,
+    /// and another try may get it.
+    #[error("{0}")]
+    Unavailable(String),
     /// The data does not match its digest.
     #[error("filesystem layer verification failed for digest {expected}: the data has digest {actual}")]
     DigestMismatch { expected: String, actual: String },
@@ -61,6 +65,7 @@ impl ImageError {
             Self::Conflict(_) => ErrorKind::Conflict,
             Self::Unauthorized(_) => ErrorKind::Forbidden,
             Self::Registry(_)
+            | Self::Unavailable(_)
             | Self::DigestMismatch { .. }
             | Self::DiffIdMismatch { .. }
             | Self::WrongLayer { .. }
@@ -71,6 +76,11 @@ impl ImageError {
             | Self::Internal(_)
             | Self::Canceled => ErrorKind::Internal,
         }
+    }
+
+    /// Whether the registry has given no verdict about the image: it was not reached, or has failed.
+    pub fn is_without_verdict(&self) -> bool {
+        matches!(self, Self::Registry(_) | Self::Unavailable(_))
     }
 
     pub fn is_disk_full(&self) -> bool {

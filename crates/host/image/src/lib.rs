@@ -83,8 +83,8 @@ pub use pack::{Subtree, is_incomplete};
 pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
+pub use registry::RegistryConfig;
 pub use registry::search::blobs_of_image;
-pub use registry::{Proxies, RegistryConfig, tls_client_config};
 pub use skep_tarball::{SparseWriter, copy_content, is_acl, is_image_xattr, xattrs};
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{

@@ -15,7 +15,8 @@ pub type Turn = Box<dyn Send + Sync>;
 /// Result of asking the other hosts for an image.
 pub struct Attempt {
     pub turn: Turn,
-    /// The reason, if a host offered the image and it did not arrive: a full disk, or wrong content.
+    /// The reason, if a host offered the image and it did not arrive: a full disk, wrong content, or a host that is
+    /// too slow.
     pub failure: Option<ImageError>,
 }
 

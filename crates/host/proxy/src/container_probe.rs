@@ -8,13 +8,13 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use skep_model::lifecycle::ProbeProtocol;
+use skep_outbound::tls::AnyServer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::boxed;
-use crate::tls::client;
 
 /// Bytes of a response's body that are read.
 const MAX_BODY: usize = 10 * 1024;
@@ -53,7 +53,8 @@ pub async fn test(stream: TcpStream, protocol: &ProbeProtocol) -> Result<(), Fai
         }
         ProbeProtocol::Http { path, has_tls: true, headers } => {
             let peer = peer?;
-            let stream = TlsConnector::from(Arc::new(client::trusting())).connect(peer.ip().into(), stream).await?;
+            let stream =
+                TlsConnector::from(Arc::new(AnyServer::unchecked_config())).connect(peer.ip().into(), stream).await?;
             get(Box::new(stream), &peer.to_string(), path, headers).await
         }
         ProbeProtocol::Grpc { service } => check_health(stream, &peer?.to_string(), service).await,

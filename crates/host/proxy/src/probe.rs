@@ -7,13 +7,14 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::ServerName;
 use skep_model::take_over::{Probe, ProbeAnswer};
+use skep_outbound::tls::AnyServer;
 use skep_routes::rule::covers;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::boxed;
-use crate::tls::{client, pem};
+use crate::tls::pem;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +27,8 @@ pub async fn probe(probe: &Probe) -> ProbeAnswer {
             return status(&mut stream, probe).await;
         }
         let name = ServerName::try_from(probe.host.clone()).ok()?;
-        let mut stream = TlsConnector::from(Arc::new(client::trusting())).connect(name, stream).await.ok()?;
+        let mut stream =
+            TlsConnector::from(Arc::new(AnyServer::unchecked_config())).connect(name, stream).await.ok()?;
         let certificate = stream.get_ref().1.peer_certificates()?.first()?;
         if pem::describe_der(certificate).ok()?.names.iter().any(|name| covers(name, &probe.host)) {
             answer.certificate = BASE64_STANDARD.encode(certificate);

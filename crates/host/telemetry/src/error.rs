@@ -10,6 +10,8 @@ pub enum Error {
     /// `reason` has the members `error` and `error_description` of the response, if it has them.
     #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.400})")))]
     Refused { status: StatusCode, reason: Option<String> },
+    #[error("cannot set up TLS: {0}")]
+    Tls(#[from] rustls::Error),
     #[error("{key}: {reason}")]
     InvalidSetting { key: &'static str, reason: String },
     #[error("alerts.mail-to is not set")]
@@ -22,6 +24,17 @@ pub enum Error {
     Grpc,
     #[error("cannot read the collector's certificate {path}: {error}")]
     Certificate { path: String, error: std::io::Error },
+}
+
+impl Error {
+    /// Whether the server was too slow, or has said that it may do better later.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Http(error) => error.is_timeout(),
+            Self::Refused { status, .. } => skep_outbound::retry::is_temporary(status.as_u16()),
+            _ => false,
+        }
+    }
 }
 
 /// Removes the URL from the error, because a webhook's URL is a secret.

@@ -2,34 +2,31 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, RequestBuilder};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
+use skep_outbound::tls::{Roots, authorities};
 
 use crate::{Error, boxed};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// Returns the host's root certificates, and those in the PEM text `trusted`.
-pub(crate) fn roots(trusted: &str) -> impl Iterator<Item = CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten().chain(skep_os::roots::load())
-}
-
 /// Returns a client that also trusts the authorities in this PEM text. It follows no redirects.
 pub fn client(trusted: &str) -> Result<Client, Error> {
-    let mut store = rustls::RootCertStore::empty();
-    store.add_parsable_certificates(roots(trusted));
-    let tls = rustls::ClientConfig::builder().with_root_certificates(store).with_no_client_auth();
-    let builder = Client::builder().use_preconfigured_tls(tls).redirect(reqwest::redirect::Policy::none());
-    Ok(builder.user_agent("skep").timeout(TIMEOUT).build()?)
+    let builder = skep_outbound::client_builder(Roots::only(authorities(trusted)).client_config(None)?);
+    Ok(builder.redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT).build()?)
 }
 
-/// Sends a request and returns the body of a successful response: its JSON, or null if it is not JSON.
+/// Sends a request and returns the body of a successful response: its JSON, or null if it is not JSON. Only a GET
+/// is repeated after a temporary failure.
 #[boxed]
 pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
-    let mut response = request.send().await?;
+    let (client, request) = request.build_split();
+    let request = request?;
+    let mut response = match *request.method() {
+        Method::GET => skep_outbound::retry::send(RequestBuilder::from_parts(client, request)).await?,
+        _ => client.execute(request).await?,
+    };
     let mut body = Vec::new();
     while body.len() < MAX_ANSWER_BYTES
         && let Some(chunk) = response.chunk().await?

@@ -30,8 +30,7 @@ pub struct Facts {
     /// Results of looking up an id or name among this host's own networks: the network's name, or `None`.
     pub local_networks: BTreeMap<String, Option<String>>,
     pub image: Option<ImageLookup>,
-    /// The error says why the image was not found.
-    pub images: BTreeMap<ImageQuery, Result<FoundImage, String>>,
+    pub images: BTreeMap<ImageQuery, Result<FoundImage, MissingImage>>,
     /// Meanings of a service's images, by [`NameQuery::image`].
     pub meanings: BTreeMap<String, Meaning>,
     /// By the volume's name and the question. `None` if the home did not answer.
@@ -137,6 +136,14 @@ pub struct ImageQuery {
     pub image: Reference,
     /// No registry is asked. With a digest, a node must have that image under that name.
     pub is_on_nodes: bool,
+}
+
+/// The reason why the look-up of an image has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MissingImage {
+    NotFound(String),
+    /// A registry or a node was too slow or too busy to tell.
+    Unavailable(String),
 }
 
 #[derive(Clone, Debug, Default)]

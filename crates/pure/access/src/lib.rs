@@ -47,8 +47,8 @@ pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
 pub use facts::{
-    Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, Meaning, NameQuery, NewJoinToken, SwarmKeys,
-    TargetContent,
+    Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, Meaning, MissingImage, NameQuery, NewJoinToken,
+    SwarmKeys, TargetContent,
 };
 pub use images::ImageRights;
 pub use intent::{

@@ -10,6 +10,8 @@ use skep_store::View;
 
 /// Least time between two looks at one branch, however often its webhook is called.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_secs(5);
+const LONGEST_BACKOFF: Duration = Duration::from_mins(15);
 /// Limit of a stored reason, in characters.
 const MAX_REASON: usize = 600;
 
@@ -40,8 +42,40 @@ pub enum Look {
     Accepted { commit: String },
     /// The commit is at fault, and is not tried again.
     Refused { commit: String, reason: String },
-    /// The fault is not the commit's, so the next look tries again.
+    /// The branch cannot be read, so the next look tries again.
     Failed { reason: String },
+    /// The commit was read, and something else was missing, such as its image. It is tried again after a [`Backoff`].
+    Postponed { commit: String, reason: String },
+    /// The branch is at a postponed commit whose pause is not over.
+    Waiting,
+}
+
+/// The pause before a postponed commit is tried again. It grows, because a try may build images.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backoff {
+    commit: String,
+    failed_at: Timestamp,
+    pause: Duration,
+}
+
+impl Backoff {
+    /// Returns the backoff after a look. `last` is the one before it.
+    pub fn after(last: Option<Self>, look: &Look, now: Timestamp) -> Option<Self> {
+        match look {
+            Look::Postponed { commit, .. } => {
+                let doubled = last.filter(|last| last.commit == *commit).map(|last| last.pause * 2);
+                let pause = doubled.unwrap_or(FIRST_BACKOFF).min(LONGEST_BACKOFF);
+                Some(Self { commit: commit.clone(), failed_at: now, pause })
+            }
+            Look::Waiting | Look::Failed { .. } => last,
+            Look::Unchanged | Look::Accepted { .. } | Look::Refused { .. } => None,
+        }
+    }
+
+    /// Whether a look that finds the branch at `head` must leave it at that.
+    pub fn holds_back(&self, head: &str, now: Timestamp) -> bool {
+        self.commit == head && (self.failed_at..self.failed_at.plus(self.pause)).contains(&now)
+    }
 }
 
 /// Returns the result of a look that finds the branch at `head`, or `None` if that commit must be tried.
@@ -74,11 +108,16 @@ pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
     let read = GitStatus { error: String::new(), ..old.clone() };
     match look {
         Look::Unchanged => read,
+        Look::Waiting => old.clone(),
         Look::Accepted { commit } => GitStatus { commit: commit.clone(), refusal: String::new(), ..read },
         Look::Refused { commit, reason } => GitStatus { commit: commit.clone(), refusal: cut(reason), ..read },
         // An error of git may name the time that it waited.
-        Look::Failed { reason } if without_digits(&cut(reason)) == without_digits(&old.error) => old.clone(),
-        Look::Failed { reason } => GitStatus { error: cut(reason), ..old.clone() },
+        Look::Failed { reason } | Look::Postponed { reason, .. }
+            if without_digits(&cut(reason)) == without_digits(&old.error) =>
+        {
+            old.clone()
+        }
+        Look::Failed { reason } | Look::Postponed { reason, .. } => GitStatus { error: cut(reason), ..old.clone() },
     }
 }
 
@@ -131,6 +170,19 @@ mod tests {
         let changes = Vec::from_iter([Change::Migrate].into_iter().chain(puts));
         store.apply(1, 1, &Batch::new(Timestamp::ZERO, changes)).unwrap();
         store
+    }
+
+    #[test]
+    fn a_postponed_commit_is_tried_again_after_growing_pauses_and_a_new_one_at_once() {
+        let postponed = Look::Postponed { commit: "a".to_owned(), reason: String::new() };
+        let (mut backoff, mut tries) = (None::<Backoff>, Vec::new());
+        for now in (0..100).map(Timestamp::from_secs) {
+            let waits = backoff.as_ref().is_some_and(|backoff| backoff.holds_back("a", now));
+            tries.extend((!waits).then_some(now));
+            backoff = Backoff::after(backoff, if waits { &Look::Waiting } else { &postponed }, now);
+        }
+        assert_eq!(tries, [0, 5, 15, 35, 75].map(Timestamp::from_secs));
+        assert!(!backoff.unwrap().holds_back("b", Timestamp::from_secs(100)));
     }
 
     #[test]

@@ -112,6 +112,9 @@ pub struct AssignmentSet {
     pub proxy_ports: BTreeMap<u16, Option<String>>,
     /// The port of the dashboard with its domain, which may be empty. At most one entry.
     pub dashboard: BTreeMap<u16, String>,
+    /// The settings of the swarm that every host needs, if they are set: `trusted-ca`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: Labels,
 }
 
 /// Instructions that keep a task the only writer of its storage (ADR 0022).
@@ -247,6 +250,8 @@ pub struct AssignmentKeys {
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
     pub dashboard: Vec<u16>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
 }
 
 /// An agent's report about one of its tasks.
@@ -333,6 +338,7 @@ macro_rules! each_table {
         $do!(homed);
         $do!(runs);
         $do!(searches);
+        $do!(settings);
         $do!(images);
         $do!(meters);
         $do!(cluster_services);

@@ -65,7 +65,7 @@ settings! {
     ALERTS_DELAY: "alerts.delay", "30s", Kind::Duration, "Time that a problem, or its end, must last";
     ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
     FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
-    TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for OIDC and alerts";
+    TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for all outgoing TLS";
 }
 
 /// The values that were set, by key.

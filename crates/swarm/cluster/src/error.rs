@@ -48,6 +48,9 @@ pub enum NodeError {
     /// A bad request that moby refuses in its own words, before swarmkit sees it.
     #[error("{0}")]
     BadRequest(String),
+    /// A deploy needs an image that is not there. It may yet be pushed.
+    #[error("{0}")]
+    MissingImage(String),
     #[error("{}", RpcCode::Unknown.text("update out of sequence"))]
     OutOfSequence,
     /// `service web not found`, `node x not found`, …
@@ -93,7 +96,11 @@ impl NodeError {
             | Self::LeaveRefused(_)
             | Self::Unreachable(_) => ErrorKind::Unavailable,
             // moby answers 400 for a malformed token.
-            Self::InvalidToken | Self::Invalid(_) | Self::BadRequest(_) | Self::Ambiguous { .. } => ErrorKind::Invalid,
+            Self::InvalidToken
+            | Self::Invalid(_)
+            | Self::BadRequest(_)
+            | Self::MissingImage(_)
+            | Self::Ambiguous { .. } => ErrorKind::Invalid,
             // moby answers 500 for "update out of sequence"; clients match the text.
             Self::OutOfSequence | Self::Internal(_) | Self::File { .. } | Self::Certificate(_) => ErrorKind::Internal,
             Self::NotFound { .. } => ErrorKind::NotFound,

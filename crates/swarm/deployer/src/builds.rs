@@ -46,8 +46,8 @@ pub(crate) async fn run(
     build: &Build,
     options: &DeployOptions,
 ) -> Result<Built, NodeError> {
-    let failed =
-        |reason: String| NodeError::BadRequest(format!("{}: cannot build {}: {reason}", build.at, build.service));
+    let text = |reason: String| format!("{}: cannot build {}: {reason}", build.at, build.service);
+    let failed = |reason: String| NodeError::BadRequest(text(reason));
     // An operator may name only the images of the stack, and no task depends on the other names.
     let tags = if *role == Role::Admin { build.tags.as_slice() } else { &[] };
     let names = [std::slice::from_ref(&build.image), tags].concat();
@@ -60,7 +60,12 @@ pub(crate) async fn run(
         context: archive(commit.clone(), parts),
     };
     let built = tokio::time::timeout(TIMEOUT, follow(builder, request)).await;
-    let id = built.unwrap_or_else(|_| Err(format!("it did not end within {}", in_words(TIMEOUT)))).map_err(failed)?;
+    let id = match built {
+        Ok(Ok(id)) => id,
+        Ok(Err(Failure::Final(reason))) => return Err(failed(reason)),
+        Ok(Err(Failure::Temporary(reason))) => return Err(NodeError::MissingImage(text(reason))),
+        Err(_) => return Err(failed(format!("it did not end within {}", in_words(TIMEOUT)))),
+    };
     let warning = (tags.len() < build.tags.len()).then(|| {
         format!(
             "the image of {} did not get the names {}: that needs the role admin",
@@ -71,21 +76,29 @@ pub(crate) async fn run(
     Ok(Built { id, warning })
 }
 
+enum Failure {
+    Final(String),
+    /// A base image or a download was not to be had.
+    Temporary(String),
+}
+
 /// Returns the id of the image.
-async fn follow(builder: &Builder, request: ClassicRequest) -> Result<String, String> {
-    let mut messages = builder.build(request).await.map_err(|error| error.to_string())?;
+async fn follow(builder: &Builder, request: ClassicRequest) -> Result<String, Failure> {
+    let mut messages = builder.build(request).await.map_err(|error| Failure::Final(error.to_string()))?;
     let (mut id, mut output) = (None, Vec::new());
     while let Some(message) = messages.next().await {
         if let Some(error) = message["error"].as_str() {
             let output = String::from_utf8_lossy(&output);
             let lines = Vec::from_iter(output.lines().map(|line| format!("\n  | {}", plain(line))));
-            return Err(format!("{error}{}", lines[lines.len().saturating_sub(SHOWN_LINES)..].concat()));
+            let reason = format!("{error}{}", lines[lines.len().saturating_sub(SHOWN_LINES)..].concat());
+            let is_temporary = message["errorDetail"]["temporary"] == true;
+            return Err(if is_temporary { Failure::Temporary(reason) } else { Failure::Final(reason) });
         }
         output.extend_from_slice(message["stream"].as_str().unwrap_or_default().as_bytes());
         output.drain(..output.len().saturating_sub(KEPT_BYTES));
         id = message["aux"]["ID"].as_str().map(str::to_owned).or(id);
     }
-    id.ok_or_else(|| "the build ended without an image".to_owned())
+    id.ok_or_else(|| Failure::Final("the build ended without an image".to_owned()))
 }
 
 /// Returns the request's parameters, and the folders of its archive. Blocks.

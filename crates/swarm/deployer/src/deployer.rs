@@ -189,7 +189,7 @@ impl Deployer {
             blocking(move || skep_os::file::empty_directory(&folder))
         });
         emptied.await.map_err(NodeError::file("empty", &self.folder))?;
-        Remote::open(&self.folder, &author.caller.role, wish, self.node.engine().images().proxies()).await
+        Remote::open(&self.folder, &author.caller.role, wish).await
     }
 
     /// Fetches a commit, loads its files, and builds its images.

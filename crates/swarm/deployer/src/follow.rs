@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_access::Caller;
 use skep_access::git::role_of;
-use skep_control::following::{Look, followed, schedule, settle, status_after};
+use skep_control::following::{Backoff, Look, followed, schedule, settle, status_after};
 use skep_model::error::sentence;
 use skep_model::stack::Stack;
 use skep_model::stack::git::{GitIdentity, GitSource, GitStatus};
@@ -35,7 +35,14 @@ pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
     let loops = deployer.node.loops().clone();
     let make = move || -> Box<dyn LeaderLoop> {
         let (deployer, host) = (deployer.clone(), host.clone());
-        Box::new(Follower { deployer, host, looks: JoinSet::new(), running: BTreeMap::new(), looked: BTreeMap::new() })
+        Box::new(Follower {
+            deployer,
+            host,
+            looks: JoinSet::new(),
+            running: BTreeMap::new(),
+            looked: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
+        })
     };
     loops.drive(LOOP, Box::new(make)).await;
 }
@@ -43,11 +50,13 @@ pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
 struct Follower {
     deployer: Arc<Deployer>,
     host: Arc<dyn Host>,
-    looks: JoinSet<()>,
+    /// Each ends with its stack, and the backoff for the next look.
+    looks: JoinSet<(String, Option<Backoff>)>,
     /// The looks under way, by stack.
     running: BTreeMap<String, (GitSource, AbortHandle)>,
     /// The end of the last look at each stack.
     looked: BTreeMap<String, Timestamp>,
+    backoffs: BTreeMap<String, Backoff>,
 }
 
 #[boxed]
@@ -67,8 +76,9 @@ impl LeaderLoop for Follower {
     }
 
     async fn work_ended(&mut self) {
-        if self.looks.join_next().await.is_none() {
-            std::future::pending::<()>().await;
+        let Some(ended) = self.looks.join_next().await else { return std::future::pending().await };
+        if let Ok((stack, Some(backoff))) = ended {
+            self.backoffs.insert(stack, backoff);
         }
     }
 }
@@ -77,6 +87,7 @@ impl Follower {
     /// Also stops the looks at sources that have changed.
     fn forget_ended_looks(&mut self, view: &View) {
         self.looked.retain(|stack, _| followed(view, stack).is_some());
+        self.backoffs.retain(|stack, _| followed(view, stack).is_some());
         self.running.retain(|stack, (source, look)| {
             if look.is_finished() {
                 self.looked.insert(stack.clone(), now());
@@ -91,9 +102,13 @@ impl Follower {
     }
 
     fn begin_look(&mut self, stack: &str, source: &GitSource, handle: LoopHandle) {
-        let look = look_and_record(self.deployer.clone(), self.host.clone(), stack.to_owned(), source.clone());
-        let subject = format!("stack {stack}");
-        let look = self.looks.spawn(async move { _ = handle.isolate(|| subject.clone(), Box::pin(look)).await });
+        let backoff = self.backoffs.remove(stack);
+        let look = look_and_record(self.deployer.clone(), self.host.clone(), stack.to_owned(), source.clone(), backoff);
+        let name = stack.to_owned();
+        let look = self.looks.spawn(async move {
+            let backoff = handle.isolate(|| format!("stack {name}"), Box::pin(look)).await;
+            (name, backoff.flatten())
+        });
         self.running.insert(stack.to_owned(), (source.clone(), look));
     }
 }
@@ -105,12 +120,22 @@ pub async fn ask_to_look(node: &Node, stack: &str) -> Result<bool, NodeError> {
     update(node, stack, &source, &|old| GitStatus { is_asked: true, ..old.clone() }).await.map(|()| true)
 }
 
-async fn look_and_record(deployer: Arc<Deployer>, host: Arc<dyn Host>, stack: String, source: GitSource) {
+/// Returns the backoff for the next look.
+async fn look_and_record(
+    deployer: Arc<Deployer>,
+    host: Arc<dyn Host>,
+    stack: String,
+    source: GitSource,
+    mut backoff: Option<Backoff>,
+) -> Option<Backoff> {
     let node = &deployer.node;
     let recorded = async {
+        // Whoever asks for a look may just have pushed the missing image.
+        let is_asked = node.view()?.get::<GitSource>(&stack).is_some_and(|stored| stored.status.is_asked);
+        let obeyed = if is_asked { None } else { backoff.as_ref() };
         // A webhook during the look must cause another.
         update(node, &stack, &source, &|old| GitStatus { is_asked: false, ..old.clone() }).await?;
-        let attempt = Box::pin(look(&deployer, &*host, &stack, &source));
+        let attempt = Box::pin(look(&deployer, &*host, &stack, &source, obeyed));
         let result = audit::by(format!("git {}", source.identity.name()), attempt).await;
         let result = result.unwrap_or_else(|error| Look::Failed { reason: first_line(&error) });
         match &result {
@@ -119,17 +144,28 @@ async fn look_and_record(deployer: Arc<Deployer>, host: Arc<dyn Host>, stack: St
                 tracing::warn!(stack, commit, reason, "refused a commit of the followed branch")
             }
             Look::Failed { reason } => tracing::debug!(stack, reason, "cannot follow the branch"),
-            Look::Unchanged => {}
+            Look::Postponed { commit, reason } => {
+                tracing::warn!(stack, commit, reason, "will try a commit of the followed branch again")
+            }
+            Look::Unchanged | Look::Waiting => {}
         }
+        backoff = Backoff::after(backoff.take(), &result, now());
         update(node, &stack, &source, &|old| status_after(old, &result)).await
     };
     if let Err(error) = recorded.await {
         tracing::warn!(stack, error = sentence(&error), "cannot store the state of a followed branch");
     }
+    backoff
 }
 
 /// An error is not the fault of the commit.
-async fn look(deployer: &Deployer, host: &dyn Host, stack: &str, source: &GitSource) -> Result<Look, NodeError> {
+async fn look(
+    deployer: &Deployer,
+    host: &dyn Host,
+    stack: &str,
+    source: &GitSource,
+    backoff: Option<&Backoff>,
+) -> Result<Look, NodeError> {
     let node = &deployer.node;
     let before = author(node, source)?;
     let remote = deployer.remote(&before, stack, &source.wish).await?;
@@ -137,10 +173,13 @@ async fn look(deployer: &Deployer, host: &dyn Host, stack: &str, source: &GitSou
     if let Some(known) = settle(&node.view()?, stack, &head.commit) {
         return Ok(known);
     }
+    if backoff.is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
+        return Ok(Look::Waiting);
+    }
     let ready =
         match deployer.prepare_commit(host, &before, stack, &source.wish, (remote, &head), Purpose::Deploy).await {
             Ok(ready) => ready,
-            Err(GitError::Refused(error)) => return refusal(head.commit, error),
+            Err(GitError::Refused(error)) => return Ok(refusal(head.commit, &error)),
             Err(unreadable) => return Err(unreadable.into()),
         };
     // A build takes long, and the role or the stack may have changed meanwhile.
@@ -153,15 +192,19 @@ async fn look(deployer: &Deployer, host: &dyn Host, stack: &str, source: &GitSou
     }
     match node.stack_deploy(&after.caller, ready.deployment).await {
         Ok(_) => Ok(Look::Accepted { commit: ready.commit }),
-        Err(error) => refusal(ready.commit, error),
+        Err(error) => Ok(refusal(ready.commit, &error)),
     }
 }
 
-/// Blames the commit, unless the swarm was at fault.
-fn refusal(commit: String, error: NodeError) -> Result<Look, NodeError> {
-    match error.kind() {
-        ErrorKind::Unavailable | ErrorKind::Internal => Err(error),
-        _ => Ok(Look::Refused { commit, reason: first_line(&error) }),
+/// Blames the commit, unless the swarm or a registry was at fault, or its image has not been pushed yet.
+fn refusal(commit: String, error: &NodeError) -> Look {
+    let reason = first_line(error);
+    if matches!(error, NodeError::MissingImage(_))
+        || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Internal)
+    {
+        Look::Postponed { commit, reason }
+    } else {
+        Look::Refused { commit, reason }
     }
 }
 

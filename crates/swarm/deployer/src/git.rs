@@ -14,7 +14,6 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use skep_access::git::may_connect;
-use skep_image::Proxies;
 use skep_model::access::Role;
 use skep_model::stack::git::{GitAddress, GitWish, Transport};
 use skep_model::text::plain;
@@ -56,6 +55,8 @@ const ENVIRONMENT: [(&str, &str); 9] = [
 pub(crate) enum GitError {
     /// The repository cannot be read now.
     Unreadable(String),
+    /// git has not ended in time, which says nothing about the commit.
+    Slow(String),
     /// The commit was read, and cannot be deployed.
     Refused(NodeError),
 }
@@ -70,6 +71,7 @@ impl From<GitError> for NodeError {
     fn from(error: GitError) -> Self {
         match error {
             GitError::Unreadable(reason) => Self::BadRequest(reason),
+            GitError::Slow(reason) => Self::Internal(reason),
             GitError::Refused(error) => error,
         }
     }
@@ -111,7 +113,7 @@ impl Drop for Group {
 
 impl Remote {
     /// Makes a private folder in `parent`.
-    pub(crate) async fn open(parent: &Path, role: &Role, wish: &GitWish, proxies: Proxies) -> Result<Self, NodeError> {
+    pub(crate) async fn open(parent: &Path, role: &Role, wish: &GitWish) -> Result<Self, NodeError> {
         let (transport, host) = wish.address.server().map_err(|invalid| NodeError::BadRequest(invalid.0))?;
         if *role != Role::Admin {
             // A name that does not resolve here may resolve at the proxy. Otherwise git reports it.
@@ -143,14 +145,12 @@ impl Remote {
             private = http_login(&credentials)?.into();
             settings.push(("http.extraHeader", format!("Authorization: Basic {}", private[0])));
         }
-        let variables = [
-            ("GIT_ALLOW_PROTOCOL", transport.name().to_owned()),
-            ("GIT_CONFIG_COUNT", settings.len().to_string()),
-            ("http_proxy", proxies.http),
-            ("https_proxy", proxies.https),
-            ("no_proxy", proxies.no_proxy),
-        ];
-        let mut environment = Vec::from_iter(variables.map(|(name, value)| (name.to_owned(), value)));
+        let variables =
+            [("GIT_ALLOW_PROTOCOL", transport.name().to_owned()), ("GIT_CONFIG_COUNT", settings.len().to_string())];
+        let authorities = folder.path().join("authorities.pem");
+        let outbound = skep_outbound::git_environment(&authorities).map_err(NodeError::file("write", &authorities))?;
+        let mut environment =
+            Vec::from_iter(variables.into_iter().chain(outbound).map(|(name, value)| (name.to_owned(), value)));
         for (number, (key, value)) in settings.into_iter().enumerate() {
             environment.push((format!("GIT_CONFIG_KEY_{number}"), key.to_owned()));
             environment.push((format!("GIT_CONFIG_VALUE_{number}"), value));
@@ -179,7 +179,9 @@ impl Remote {
             Ok::<_, io::Error>((child.wait().await?, output, errors))
         };
         let ended = tokio::time::timeout(limit, ended).await;
-        let ended = ended.map_err(|_| failed(&format!("it did not end within {}", in_words(limit))))?;
+        let ended = ended.map_err(|_| {
+            GitError::Slow(format!("git {} failed: it did not end within {}", arguments[0], in_words(limit)))
+        })?;
         let (status, output, errors) = ended.map_err(|error| failed(&error.to_string()))?;
         group.0.take();
         if status.success() {
@@ -341,7 +343,7 @@ pub(crate) mod tests {
     pub(crate) async fn open(parent: &Path, address: &str, credentials: &str) -> Remote {
         let address = GitAddress::parse(address).unwrap();
         let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
-        Remote::open(parent, &Role::Admin, &wish, Proxies::default()).await.unwrap()
+        Remote::open(parent, &Role::Admin, &wish).await.unwrap()
     }
 
     #[test]

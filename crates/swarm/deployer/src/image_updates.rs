@@ -19,6 +19,8 @@ use tokio::time::timeout;
 use crate::boxed;
 
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for all pages of a list of tags. The other services wait meanwhile.
+const TAGS_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Never returns.
 #[boxed]
@@ -121,22 +123,35 @@ impl Registries<'_> {
         let mut tag = running.tag_or_latest().ok_or("the image has no tag")?.to_owned();
         let mut name = Reference { tag: None, digest: None, ..running.clone() };
         if let Some(policy) = view.policy::<ImageUpdates>(&service.spec).filter(|policy| policy.tags.is_some()) {
-            let offered = ask(&mut self.tags, service, &name, images.tags_in_registry(&name, auth())).await?;
+            let offered =
+                ask(&mut self.tags, service, &name, TAGS_TIMEOUT, images.tags_in_registry(&name, auth())).await?;
             tag = policy.choose_tag(&tag, &offered).to_owned();
         }
         name.tag = Some(tag);
         let head = async { Ok(images.digest_in_registry(&name, auth()).await?.map(|digest| digest.to_string())) };
-        name.digest = Some(ask(&mut self.digests, service, &name, head).await?.ok_or("the image is built into skep")?);
+        name.digest = Some(
+            ask(&mut self.digests, service, &name, REGISTRY_TIMEOUT, head)
+                .await?
+                .ok_or("the image is built into skep")?,
+        );
         let image = name.familiar();
         if name.digest == running.digest || !is_news(view, service, &image) {
             return Ok(Found { image, contents: None });
         }
-        let offered = ask(&mut self.manifests, service, &name, images.manifests_in_registry(&name, auth())).await?;
+        let offered =
+            ask(&mut self.manifests, service, &name, REGISTRY_TIMEOUT, images.manifests_in_registry(&name, auth()))
+                .await?;
         // A running image without a digest, or one that the registry has deleted, counts as different.
         let own = match running.digest {
-            Some(_) => {
-                ask(&mut self.manifests, service, &running, images.manifests_in_registry(&running, auth())).await.ok()
-            }
+            Some(_) => ask(
+                &mut self.manifests,
+                service,
+                &running,
+                REGISTRY_TIMEOUT,
+                images.manifests_in_registry(&running, auth()),
+            )
+            .await
+            .ok(),
             None => None,
         };
         Ok(Found {
@@ -150,15 +165,16 @@ async fn ask<T: Clone>(
     known: &mut Answers<T>,
     service: &Service,
     name: &Reference,
+    limit: Duration,
     question: impl Future<Output = Result<T, ImageError>>,
 ) -> Result<T, String> {
     let key = (name.clone(), service.spec.task.container.pull_auth.as_ref().map(|auth| auth.0.clone()));
     if let Some(answer) = known.get(&key) {
         return answer.clone();
     }
-    let answer = match timeout(REGISTRY_TIMEOUT, question).await {
+    let answer = match timeout(limit, question).await {
         Ok(answer) => answer.map_err(|error| sentence(&error)),
-        Err(_) => Err(format!("{} did not answer within {} s", name.domain, REGISTRY_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("{} did not answer within {} s", name.domain, limit.as_secs())),
     };
     known.insert(key, answer.clone());
     answer

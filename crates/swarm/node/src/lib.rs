@@ -33,6 +33,7 @@ mod address;
 pub mod audit;
 mod backup;
 mod state;
+mod trusted_ca;
 
 mod backups;
 mod disk;

@@ -53,7 +53,14 @@ impl Change {
     }
 
     async fn plan(&self, api: &Api) -> anyhow::Result<StackPlan> {
-        let reply = self.post(api, self.routes[0], "").await?;
+        let deadline = Instant::now() + PATIENCE;
+        let reply = loop {
+            match self.post(api, self.routes[0], "").await {
+                // A plan writes nothing, so it can be asked for again. A refusal of the daemon has its reasons.
+                Err(error) if is_interrupted(&error) && Instant::now() < deadline => sleep(RETRY_PERIOD).await,
+                reply => break reply?,
+            }
+        };
         // A daemon of 0.2.0 has no plan for data, and would take what is not in the body for deleted.
         if !self.local_data.is_empty() && decode::<serde_json::Value>(&reply)?.get("Data").is_none() {
             anyhow::bail!(
@@ -174,6 +181,12 @@ impl Change {
         anyhow::ensure!(plan.revision == 0, "the connection was lost, and the stack has changed since");
         decode(&self.post(api, self.routes[1], &plan.basis).await?)
     }
+}
+
+/// Whether the connection broke, or a proxy before the daemon has given up.
+fn is_interrupted(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(skep_client::Error::NoAnswer(_)))
+        || matches!(refusal(error), Some(StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT))
 }
 
 pub(super) fn explain_old_daemon(error: anyhow::Error) -> anyhow::Error {

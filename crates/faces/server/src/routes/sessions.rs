@@ -96,7 +96,9 @@ fn redirect(headers: &HeaderMap) -> String {
 }
 
 fn oidc_failed(error: crate::auth::oidc::Error) -> ApiError {
-    ApiError::forbidden(format!("single sign-on failed: {}", sentence(&error)))
+    let is_temporary = matches!(&error, crate::auth::oidc::Error::Http(error) if error.is_temporary());
+    let status = if is_temporary { http::StatusCode::SERVICE_UNAVAILABLE } else { http::StatusCode::FORBIDDEN };
+    ApiError::new(status, format!("single sign-on failed: {}", sentence(&error)))
 }
 
 async fn begin_oidc(

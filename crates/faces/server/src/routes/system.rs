@@ -205,7 +205,7 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
 }
 
 async fn drivers(built_in: &[&str], interface: Interface) -> Vec<String> {
-    let plugins = Plugin::all(interface).await;
+    let plugins = Vec::from_iter(Plugin::all(interface).await.into_iter().flatten());
     built_in.iter().copied().chain(plugins.iter().map(Plugin::name)).map(str::to_owned).collect()
 }
 

@@ -1,5 +1,7 @@
 //! Runs a scheduled command in a task's container, for the leader.
 
+use std::time::{Duration, Instant};
+
 use axum::Json;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
@@ -39,12 +41,26 @@ pub(crate) async fn on_node(
     let answered = async {
         let request = Request::post(PATH).header("host", "skep").header("content-type", "application/json");
         let request = request.body(Body::from(serde_json::to_vec(&command)?))?;
-        let mut connection = remote::connect(&state, &node_id).await.map_err(|error| error.message)?;
+        let mut connection = connect_patiently(&state, &node_id).await.map_err(|error| error.message)?;
         let (head, body) = connection.send_request(request).await?.into_parts();
         head.status.is_success().then_some(()).ok_or_else(|| head.status.to_string())?;
         Ok::<_, axum::BoxError>(serde_json::from_slice(&to_bytes(Body::new(body), MAX_RESULT_BYTES).await?)?)
     };
     answered.await.map_err(|error| format!("the call to its node failed: {error}"))
+}
+
+/// Nothing has been sent before the connection stands, so the command still runs at most once.
+async fn connect_patiently(state: &ServerState, node_id: &NodeId) -> crate::error::Result<remote::NodeApi> {
+    const PATIENCE: Duration = Duration::from_mins(2);
+    const RETRY_PAUSE: Duration = Duration::from_secs(1);
+    let deadline = Instant::now() + PATIENCE;
+    let is_lost = || state.node().view().is_ok_and(|view| view.is_node_lost(node_id));
+    loop {
+        match remote::connect(state, node_id).await {
+            Err(_) if Instant::now() < deadline && !is_lost() => tokio::time::sleep(RETRY_PAUSE).await,
+            outcome => return outcome,
+        }
+    }
 }
 
 async fn run(State(state): State<ServerState>, OwnJson(request): OwnJson<CommandRequest>) -> Json<CommandResult> {

@@ -41,6 +41,7 @@ impl Reload {
     fn apply(&self, config: &DaemonConfig) -> anyhow::Result<()> {
         let labels = config.labels()?;
         self.node.engine().images().configure_registries(config.registries())?;
+        config.use_proxies();
         (self.set_log_level)(config);
         self.node.set_labels(labels);
         let about = self.server.change_about(|about| {

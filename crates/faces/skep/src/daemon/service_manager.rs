@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::options::DEFAULT_HOST;
 
-/// Time limit for systemd to report the host's state.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
+/// Time limit for systemd to report the host's state. It is busiest just when the host shuts down.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A notification of `sd_notify(3)`.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use skep_engine::{ContainerDefaults, EngineConfig, SeccompDefault};
-use skep_image::{Proxies, RegistryConfig};
+use skep_image::RegistryConfig;
 use skep_net::NetConfig;
+use skep_outbound::Proxies;
 
 use super::DaemonConfig;
 use super::file::without_password;
@@ -66,9 +67,13 @@ impl DaemonConfig {
             max_concurrent_downloads: count(self.max_concurrent_downloads),
             max_concurrent_uploads: count(self.max_concurrent_uploads),
             max_download_attempts: u32::try_from(self.max_download_attempts).unwrap_or(1),
-            proxies: self.proxies(Proxies::from_environment()),
             ..RegistryConfig::default()
         }
+    }
+
+    /// Gives all outgoing requests of this process the proxies. A reload does so again.
+    pub(crate) fn use_proxies(&self) {
+        skep_outbound::set_proxies(self.proxies(Proxies::from_environment()));
     }
 
     /// Each option replaces the environment variable of its name.
@@ -78,6 +83,7 @@ impl DaemonConfig {
             http: or(&self.http_proxy, environment.http),
             https: or(&self.https_proxy, environment.https),
             no_proxy: or(&self.no_proxy, environment.no_proxy),
+            fallback: environment.fallback,
         }
     }
 
@@ -132,7 +138,12 @@ mod tests {
     fn options_replace_the_environments_proxies_one_by_one() {
         let mut config = DaemonConfig::default();
         config.https_proxy = "http://new:1".into();
-        let environment = Proxies { http: "http://old:1".into(), https: "http://old:2".into(), no_proxy: "x".into() };
+        let environment = Proxies {
+            http: "http://old:1".into(),
+            https: "http://old:2".into(),
+            no_proxy: "x".into(),
+            fallback: "y".into(),
+        };
         let expected = Proxies { https: "http://new:1".into(), ..environment.clone() };
         assert_eq!(config.proxies(environment), expected);
     }

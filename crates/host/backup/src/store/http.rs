@@ -1,4 +1,4 @@
-//! The HTTP client of S3 targets: reqwest with the host's root certificates, and without redirects.
+//! The HTTP client of S3 targets: the daemon's usual one, without redirects.
 
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use object_store::client::{
 
 use crate::error::{Error, Result};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a whole request. A pack of 8 MiB passes in it at 30 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -20,12 +19,9 @@ pub(super) struct Client(reqwest::Client);
 
 impl Client {
     pub(super) fn new() -> Result<Self> {
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(skep_os::roots::load());
-        let tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        let builder = reqwest::Client::builder().use_preconfigured_tls(tls).redirect(reqwest::redirect::Policy::none());
-        let builder = builder.user_agent("skep").connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        builder.build().map(Self).map_err(Error::internal)
+        let tls = skep_outbound::tls::Roots::usual().client_config(None).map_err(Error::internal)?;
+        let builder = skep_outbound::client_builder(tls).redirect(reqwest::redirect::Policy::none());
+        builder.timeout(REQUEST_TIMEOUT).build().map(Self).map_err(Error::internal)
     }
 }
 

@@ -69,6 +69,7 @@ impl Lines {
                         let message = format!("The command '{command}' returned a non-zero code: {code}");
                         json!({ "code": code, "message": message })
                     }
+                    None if error.is_temporary => json!({ "message": error.message, "temporary": true }),
                     None => json!({ "message": error.message }),
                 };
                 let failure = json!({ "errorDetail": detail, "error": detail["message"] });

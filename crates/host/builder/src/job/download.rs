@@ -12,12 +12,13 @@ use http::{StatusCode, header};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_build::source::without_credentials;
+use skep_outbound::retry;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use super::Job;
 use crate::cache;
-use crate::error::{Result, invalid};
+use crate::error::{BuildError, Result, invalid};
 use crate::files::Disk;
 use crate::progress::{Change, Task};
 
@@ -72,12 +73,14 @@ impl Job {
         if let Some(etag) = &known.etag {
             request = request.header(header::IF_NONE_MATCH, etag);
         }
-        let response = timeout(READ_TIMEOUT, request.send()).await.map_err(io::Error::from)?;
-        let mut response = response.map_err(|error| io::Error::other(error.without_url()))?;
+        let response = timeout(READ_TIMEOUT, retry::send(request)).await.map_err(io::Error::from);
+        let response = response.and_then(|response| response.map_err(|error| io::Error::other(error.without_url())));
+        let mut response = response.map_err(|error| BuildError { is_temporary: true, ..error.into() })?;
         match response.status() {
             StatusCode::NOT_MODIFIED if known.etag.is_some() => return Ok(known),
             status if !status.is_success() => {
-                return Err(invalid(format!("invalid response status {}", status.as_u16())));
+                let error = invalid(format!("invalid response status {}", status.as_u16()));
+                return Err(BuildError { is_temporary: retry::is_temporary(status.as_u16()), ..error });
             }
             _ => {}
         }

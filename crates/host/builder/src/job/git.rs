@@ -111,9 +111,8 @@ impl Job {
         // git would run as root in the host's own network.
         self.host.require_admin("a git repository as a source").map_err(|error| error.hint("send a checkout"))?;
         let mut files = Disk::from(self.scratch()?);
-        let proxies = self.images().proxies();
-        let mut environment =
-            vec![("http_proxy", proxies.http), ("https_proxy", proxies.https), ("no_proxy", proxies.no_proxy)];
+        let private = Disk::from(self.scratch()?);
+        let mut environment = skep_outbound::git_environment(&private.root.join("authorities.pem"))?;
         environment.extend(self.git_login(&source.remote).await?);
         let agent = self.agent("default", Permissions { uid: 0, gid: 0, mode: 0o600 }).await?;
         environment.extend(agent.as_ref().map(|(agent, _)| ("SSH_AUTH_SOCK", agent.address.clone())));

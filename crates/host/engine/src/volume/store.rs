@@ -209,7 +209,7 @@ impl VolumeStore {
                     entry.driver()
                 )));
             }
-            Err(_) if driver.is_empty() && !labels.contains_key(ANONYMOUS_LABEL) => _ = self.discover().await,
+            Err(_) if driver.is_empty() && !labels.contains_key(ANONYMOUS_LABEL) => self.seek(&name).await?,
             _ => {}
         }
         if let Some(volume) = self.existing(&name, container_id) {

@@ -109,7 +109,7 @@ pub(super) async fn fetch_token(
         }
     };
     let exchange = async {
-        let response = request.send().await?;
+        let response = skep_outbound::retry::send(request).await?;
         let limit = if response.status().is_success() { MAX_TOKEN_BYTES } else { MAX_REFUSAL_BYTES };
         Ok((response.status().as_u16(), start_of(response, limit).await?))
     };

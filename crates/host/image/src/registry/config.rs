@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use super::endpoint::Insecure;
-use super::proxy::Proxies;
 use crate::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +16,6 @@ pub struct RegistryConfig {
     pub max_concurrent_uploads: usize,
     /// Number of attempts without new data after which the download of a layer, and the pull, fail.
     pub max_download_attempts: u32,
-    pub proxies: Proxies,
     /// Directory with a subdirectory `host[:port]` for each registry that has its own certificates.
     pub certificates: PathBuf,
 }
@@ -38,7 +36,6 @@ impl Default for RegistryConfig {
             max_concurrent_downloads: 3,
             max_concurrent_uploads: 5,
             max_download_attempts: 5,
-            proxies: Proxies::default(),
             certificates: "/etc/docker/certs.d".into(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{CONNECT_TIMEOUT, Settings};
+use super::Settings;
 use crate::{ImageError, Result};
 
 const HUB: &str = "docker.io";
@@ -56,7 +56,7 @@ impl Insecure {
     }
 }
 
-pub(super) fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
+fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
     let (ip, network, width) = match (ip, network) {
         (IpAddr::V4(ip), IpAddr::V4(net)) => (u128::from(ip.to_bits()), u128::from(net.to_bits()), 32),
         (IpAddr::V6(ip), IpAddr::V6(net)) => (ip.to_bits(), net.to_bits(), 128),
@@ -89,7 +89,7 @@ async fn addresses_of(domain: &str) -> Vec<IpAddr> {
     if let Ok(address) = host.parse() {
         return vec![address];
     }
-    let found = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
+    let found = tokio::time::timeout(skep_outbound::CONNECT_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
     found.ok().and_then(Result::ok).into_iter().flatten().map(|address| address.ip()).collect()
 }
 

@@ -10,7 +10,6 @@ mod config;
 mod endpoint;
 pub(crate) mod manifest;
 pub(crate) mod platforms;
-mod proxy;
 pub(crate) mod search;
 pub(crate) mod session;
 mod tls;
@@ -18,24 +17,22 @@ pub(crate) mod words;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 
+use skep_model::error::sentence;
+use skep_outbound::tls::{AnyServer, Roots};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 pub use self::config::RegistryConfig;
 use skep_os::{locked, read_locked, write_locked};
 
 use self::endpoint::{Endpoint, Insecure};
-pub use self::proxy::Proxies;
-pub use self::tls::tls_client_config;
-use self::tls::{HostCertificates, Roots};
+use self::tls::HostCertificates;
 use super::{ImageError, Result};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An open connection without any data for this time counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-const USER_AGENT: &str = concat!("skep/", env!("CARGO_PKG_VERSION"));
 
 /// State that all pulls and pushes of this host share.
 #[derive(Debug)]
@@ -77,13 +74,20 @@ pub(super) struct Settings {
     pub(super) config: RegistryConfig,
     insecure: Vec<Insecure>,
     /// Created at the first use, because the host's root certificates need memory that an idle node can save.
-    roots: OnceLock<Roots>,
-    /// Client for registries without their own certificates.
-    client: OnceLock<reqwest::Client>,
+    usual: Mutex<Option<UsualClient>>,
     pub(super) downloads: Semaphore,
     pub(super) uploads: Semaphore,
     /// Docker Hub or one of its mirrors has answered, whatever it said.
     pub(super) has_reached_hub: AtomicBool,
+}
+
+/// The client for registries without their own certificates.
+#[derive(Clone, Debug)]
+struct UsualClient {
+    /// The setting `trusted-ca` when it was made.
+    trusted_ca: Arc<str>,
+    roots: Arc<Roots>,
+    client: reqwest::Client,
 }
 
 impl Settings {
@@ -92,8 +96,7 @@ impl Settings {
         Ok(Self {
             insecure,
             has_reached_hub: AtomicBool::new(false),
-            roots: OnceLock::new(),
-            client: OnceLock::new(),
+            usual: Mutex::default(),
             downloads: Semaphore::new(config.max_concurrent_downloads.max(1)),
             uploads: Semaphore::new(config.max_concurrent_uploads.max(1)),
             config,
@@ -103,50 +106,33 @@ impl Settings {
     /// Reads the registry's certificates each time, so that the next pull uses new ones.
     fn client(&self, endpoint: &Endpoint) -> Result<reqwest::Client> {
         if endpoint.insecure {
-            return build(self.builder().tls_danger_accept_invalid_certs(true));
+            return build(Ok(AnyServer::unchecked_config()));
         }
-        let certificates = HostCertificates::read(&self.config.certificates.join(endpoint.host()))?;
-        self.client_with(certificates)
-    }
-
-    /// Returns a client that trusts the host's roots, and these certificates.
-    fn client_with(&self, certificates: Option<HostCertificates>) -> Result<reqwest::Client> {
-        match (certificates, self.client.get()) {
-            (None, Some(client)) => Ok(client.clone()),
-            (None, None) => {
-                let client = self.checking_client(None)?;
-                Ok(self.client.get_or_init(|| client).clone())
-            }
-            (certificates, _) => self.checking_client(certificates),
+        let usual = self.usual_client()?;
+        match HostCertificates::read(&self.config.certificates.join(endpoint.host()))? {
+            Some(own) => build(Roots::clone(&usual.roots).and(own.trusted).client_config(own.client)),
+            None => Ok(usual.client),
         }
     }
 
     pub(super) fn web_client(&self) -> Result<reqwest::Client> {
-        self.client_with(None)
+        Ok(self.usual_client()?.client)
     }
 
-    fn checking_client(&self, certificates: Option<HostCertificates>) -> Result<reqwest::Client> {
-        let config = tls::client_config(self.roots.get_or_init(Roots::of_host), certificates)?;
-        build(self.builder().tls_backend_preconfigured(config))
-    }
-
-    fn builder(&self) -> reqwest::ClientBuilder {
-        let proxies = self.config.proxies.clone();
-        reqwest::Client::builder()
-            .user_agent(USER_AGENT)
-            .connect_timeout(CONNECT_TIMEOUT)
-            // reqwest's read timeout would also end long uploads. skep has its own for the time that it waits for the
-            // registry.
-            .tcp_user_timeout(READ_TIMEOUT)
-            .tcp_keepalive(READ_TIMEOUT)
-            .pool_idle_timeout(Duration::from_secs(20))
-            .no_proxy()
-            .proxy(reqwest::Proxy::custom(move |url| proxies.proxy_of(url).map(str::to_owned)))
+    fn usual_client(&self) -> Result<UsualClient> {
+        let (mut kept, trusted_ca) = (locked(&self.usual), skep_outbound::trusted_ca());
+        if let Some(usual) = kept.as_ref().filter(|usual| usual.trusted_ca == trusted_ca) {
+            return Ok(usual.clone());
+        }
+        let roots = Roots::usual();
+        let client = build(roots.clone().client_config(None))?;
+        Ok(kept.insert(UsualClient { trusted_ca, roots: Arc::new(roots), client }).clone())
     }
 }
 
-fn build(builder: reqwest::ClientBuilder) -> Result<reqwest::Client> {
-    builder
-        .build()
-        .map_err(|error| ImageError::Registry(format!("cannot set up TLS: {}", skep_model::error::sentence(&error))))
+fn build(tls: Result<rustls::ClientConfig, rustls::Error>) -> Result<reqwest::Client> {
+    let failed =
+        |error: &dyn std::error::Error| ImageError::Registry(format!("cannot set up TLS: {}", sentence(error)));
+    let builder = skep_outbound::registry_client_builder(tls.map_err(|error| failed(&error))?);
+    builder.build().map_err(|error| failed(&error))
 }

@@ -1,14 +1,16 @@
 //! Connection to one registry during an operation: finds the base URL that works, stores the credentials, and repeats
 //! requests after temporary failures.
 
+mod tags;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, RETRY_AFTER};
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE};
 use reqwest::{Body, Method, Response, Url};
 use skep_model::reference::Reference;
 use skep_os::locked;
+use skep_outbound::retry::{ATTEMPTS, FIRST_PAUSE, Retries};
 
 use super::auth::{Challenge, fetch_token};
 use super::body::{MAX_REFUSAL_BYTES, start_of};
@@ -19,15 +21,7 @@ use super::{READ_TIMEOUT, Settings};
 use crate::id::Digest;
 use crate::{ImageError, RegistryAuth, Result};
 
-/// Number of attempts for a request with temporary failures.
-const ATTEMPTS: u32 = 5;
-const FIRST_DELAY: Duration = Duration::from_millis(250);
-/// Longest delay that a registry may request. Longer ones are reported to the user as an error.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 const MAX_MANIFEST_BYTES: usize = 8 * 1024 * 1024;
-/// Limits of a repository's list of tags, whose pages could go on for ever.
-const MAX_TAG_PAGES: usize = 1000;
-const MAX_TAG_LIST_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the manifest or index with this digest, if this host has it.
 pub(crate) type Known<'a> = dyn Fn(&Digest) -> Option<Vec<u8>> + Send + Sync + 'a;
@@ -275,9 +269,7 @@ impl Session {
 
     /// Sends a request, and repeats it after temporary failures.
     async fn attempt(&self, request: &Request<'_>) -> Result<Response> {
-        let attempts = request.attempts;
-        let mut delay = FIRST_DELAY;
-        let mut attempt = 1;
+        let mut retries = Retries::new(request.attempts);
         loop {
             let mut builder =
                 self.client.request(request.method.clone(), &request.url).headers(request.headers.clone());
@@ -287,33 +279,12 @@ impl Session {
             if let Some(body) = request.body {
                 builder = builder.body(body());
             }
-            let wait = match answer(request, builder).await? {
-                Ok(response) if response.status().as_u16() == 429 || response.status().is_server_error() => {
-                    if attempt >= attempts {
-                        return Ok(response);
-                    }
-                    match retry_after(response.headers()) {
-                        Some(asked) if asked > MAX_RETRY_AFTER => return Ok(response),
-                        asked => asked.unwrap_or(delay),
-                    }
-                }
-                Ok(response) => return Ok(response),
-                // Repeating a failed connection at once does not help, and the user is waiting.
-                Err(error) if error.is_connect() || attempt >= attempts => {
-                    return Err(words::transport(request.method.as_str(), &request.url, &error));
-                }
-                Err(error) => {
-                    tracing::debug!(
-                        error = skep_model::error::sentence(&error),
-                        attempt,
-                        "registry request failed, trying again"
-                    );
-                    delay
-                }
+            let outcome = answer(request, builder).await?;
+            let Some(pause) = retries.pause_after(&outcome) else {
+                return outcome.map_err(|error| words::transport(request.method.as_str(), &request.url, &error));
             };
-            tokio::time::sleep(wait).await;
-            delay *= 2;
-            attempt += 1;
+            tracing::debug!(url = request.url, ?pause, "registry request failed, trying again");
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -421,54 +392,6 @@ impl Session {
         }
     }
 
-    /// Returns all tags of a repository, from a mirror if one has it.
-    pub(crate) async fn find_tags(
-        settings: &Arc<Settings>,
-        reference: &Reference,
-        auth: Option<&RegistryAuth>,
-    ) -> Result<Vec<String>> {
-        for mirror in settings.mirrors(&reference.domain).await {
-            if let Ok(session) = Self::first(settings, vec![mirror], reference, None, "pull", None).await
-                && let Ok(tags) = session.tags(reference).await
-            {
-                return Ok(tags);
-            }
-        }
-        Self::open(settings, reference, auth, "pull").await?.tags(reference).await
-    }
-
-    async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
-        #[derive(serde::Deserialize)]
-        struct List {
-            tags: Option<Vec<String>>,
-        }
-        let (mut tags, mut next) = (Vec::new(), Some(self.url("tags/list")));
-        let (mut pages, mut total_bytes) = (0, 0);
-        while let Some(url) = next {
-            let (headers, bytes) = match self.whole(&Request::new(Method::GET, url)).await? {
-                Ok(answer) => answer,
-                Err(refusal) => return Err(refusal.into_pull_error(&reference.familiar(), &reference.familiar_name())),
-            };
-            pages += 1;
-            total_bytes += bytes.len();
-            if pages > MAX_TAG_PAGES || total_bytes > MAX_TAG_LIST_BYTES {
-                return Err(ImageError::Registry(format!(
-                    "the list of tags of {} has more than {MAX_TAG_PAGES} pages or {MAX_TAG_LIST_BYTES} bytes: pull \
-                     single tags",
-                    reference.familiar_name()
-                )));
-            }
-            let list: List = serde_json::from_slice(&bytes).map_err(|error| {
-                ImageError::Registry(format!("the registry's list of tags cannot be read: {error}"))
-            })?;
-            tags.extend(list.tags.unwrap_or_default());
-            // `Link: </v2/name/tags/list?last=b&n=2>; rel="next"`
-            let link = headers.get("link").and_then(|link| link.to_str().ok()?.strip_prefix('<')?.split_once('>'));
-            next = link.map(|(path, _)| self.absolute(path)).filter(|url| self.is_own(url));
-        }
-        Ok(tags)
-    }
-
     /// Returns a response with its body, which must be small. Repeats the request if the response is interrupted.
     async fn whole(&self, request: &Request<'_>) -> Result<Result<(HeaderMap, Vec<u8>), Refusal>> {
         let mut attempt = 1;
@@ -485,7 +408,7 @@ impl Session {
                     Err(error) if attempt >= request.attempts => return Err(error),
                     Err(error) => {
                         tracing::debug!(%error, attempt, "the registry's response was interrupted, trying again");
-                        tokio::time::sleep(FIRST_DELAY * attempt).await;
+                        tokio::time::sleep(FIRST_PAUSE * attempt).await;
                         attempt += 1;
                         continue 'answer;
                     }
@@ -540,9 +463,4 @@ pub(crate) async fn next_chunk(response: &mut Response, url: &str) -> Result<Opt
         Ok(chunk) => chunk.map_err(|error| words::transport("GET", url, &error)),
         Err(_) => Err(words::silent("GET", url)),
     }
-}
-
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    Some(Duration::from_secs(seconds))
 }

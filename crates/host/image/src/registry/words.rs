@@ -94,6 +94,7 @@ impl Refusal {
         match self.status {
             401 | 403 => ImageError::Unauthorized(text),
             404 => ImageError::NotFound(text),
+            status if skep_outbound::retry::is_temporary(status) => ImageError::Unavailable(text),
             _ => ImageError::Registry(text),
         }
     }
@@ -105,13 +106,17 @@ fn status_text(status: u16) -> String {
 
 /// Returns the text of Go's `net/http` for a failed request: `Get "https://host/v2/": dial tcp …`.
 pub(crate) fn transport(method: &str, url: &str, error: &reqwest::Error) -> ImageError {
-    ImageError::Registry(format!("{} \"{url}\": {}", verb(method), reason(url, error)))
+    let text = format!("{} \"{url}\": {}", verb(method), reason(url, error));
+    // A wrong name, a closed port or a bad certificate is an answer that will stay. So is the silence of a firewall.
+    let is_interrupted =
+        !error.is_connect() && !error.is_redirect() && !error.is_builder() && tls_error(error).is_none();
+    if is_interrupted { ImageError::Unavailable(text) } else { ImageError::Registry(text) }
 }
 
 /// Returns the error for a registry that accepts the connection, but does not answer.
 pub(crate) fn silent(method: &str, url: &str) -> ImageError {
     let reason = "net/http: request canceled (Client.Timeout exceeded while awaiting headers)";
-    ImageError::Registry(format!("{} \"{url}\": {reason}", verb(method)))
+    ImageError::Unavailable(format!("{} \"{url}\": {reason}", verb(method)))
 }
 
 /// Go writes `Get`, not `GET`.

@@ -113,23 +113,21 @@ fn listen(answer: impl Fn(&str) -> String + Send + 'static) -> (String, Arc<Mute
 fn a_proxy_is_used_except_for_excluded_hosts() {
     in_own_network(async || {
         let (proxy, requests) = listen(|_| response("404 Not Found", "", ""));
-        let config = |no_proxy: &str| RegistryConfig {
-            insecure: vec!["registry.invalid:5000".into()],
-            proxies: Proxies {
-                http: format!("http://bee:honey@{proxy}"),
-                no_proxy: no_proxy.into(),
-                ..Proxies::default()
-            },
-            ..RegistryConfig::default()
+        // The proxies are those of the whole process, so the addresses of other tests are excluded.
+        let use_proxy_except_for = |names: &str| {
+            let (http, no_proxy) = (format!("http://bee:honey@{proxy}"), format!("0.0.0.0/0,{names}"));
+            skep_outbound::set_proxies(skep_outbound::Proxies { http, no_proxy, ..Default::default() });
         };
-        let fixture = fixture(config("")).await;
+        use_proxy_except_for("");
+        let config = RegistryConfig { insecure: vec!["registry.invalid:5000".into()], ..RegistryConfig::default() };
+        let fixture = fixture(config).await;
         let error = pull(&fixture.store, "registry.invalid:5000/app:1").await.0.unwrap_err().to_string();
         assert_eq!(error, "manifest for registry.invalid:5000/app:1 not found: manifest unknown: manifest unknown");
         let seen = std::mem::take(&mut *requests.lock().unwrap());
         assert!(seen[0].starts_with("GET http://registry.invalid:5000/v2/ "), "{seen:?}");
         assert!(seen[0].to_ascii_lowercase().contains("proxy-authorization: basic ymvlomhvbmv5"), "{seen:?}");
 
-        fixture.store.configure_registries(config("other.example,.invalid")).unwrap();
+        use_proxy_except_for("other.example,.invalid");
         let error = pull(&fixture.store, "registry.invalid:5000/app:1").await.0.unwrap_err().to_string();
         assert!(error.contains("dial tcp"), "{error}");
         assert!(requests.lock().unwrap().is_empty());

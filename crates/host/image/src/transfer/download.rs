@@ -66,7 +66,7 @@ impl Transfer<'_> {
             Ok(Some(response)) => response,
             // The registry's own copy is shorter than the manifest says.
             Ok(None) => return Err(self.ended()),
-            Err(error @ ImageError::Registry(_)) if self.begun => return Ok(Some(error)),
+            Err(error) if self.begun && error.is_without_verdict() => return Ok(Some(error)),
             Err(error) => return Err(error),
         };
         self.begun = true;
@@ -103,7 +103,7 @@ impl Transfer<'_> {
 
     fn ended(&self) -> ImageError {
         let Descriptor { digest, size, .. } = self.descriptor;
-        ImageError::Registry(format!("unexpected EOF: blob {digest} ended after {} of {size} bytes", self.received))
+        ImageError::Unavailable(format!("unexpected EOF: blob {digest} ended after {} of {size} bytes", self.received))
     }
 
     async fn finish(mut self) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Inspection of images in a registry without downloading them, and checks of credentials.
 
+use skep_model::automation::images::is_version;
 use skep_model::reference::Reference;
 
 use crate::boxed;
@@ -57,10 +58,10 @@ impl ImageStore {
         Ok(Some(top.digest))
     }
 
-    /// Returns all tags of a repository.
+    /// Returns the tags of a repository that are versions, such as `v1.4.2-alpine`.
     #[boxed]
     pub async fn tags_in_registry(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<Vec<String>> {
-        Session::find_tags(&self.inner.registries.settings(), name, auth.as_ref()).await
+        Session::find_tags(&self.inner.registries.settings(), name, auth.as_ref(), is_version).await
     }
 
     /// Returns the architecture and digest of each manifest for Linux. Without an index, the architecture is empty.

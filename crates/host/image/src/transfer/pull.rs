@@ -114,7 +114,7 @@ impl ImageStore {
             return pulled.map(drop);
         }
         let reference = parse_reference(image)?;
-        let Some(id) = peers.fetch_for_task(&reference, matches!(error, ImageError::Registry(_))).await? else {
+        let Some(id) = peers.fetch_for_task(&reference, error.is_without_verdict()).await? else {
             return pulled.map(drop);
         };
         if reference.digest.is_none() {
@@ -146,7 +146,7 @@ impl ImageStore {
     pub async fn pull_all(&self, repository: &str, options: PullOptions, progress: ProgressSender) -> Result<()> {
         let reference = parse_reference(repository)?;
         let settings = self.inner.registries.settings();
-        for tag in Session::find_tags(&settings, &reference, options.auth.as_ref()).await? {
+        for tag in Session::find_tags(&settings, &reference, options.auth.as_ref(), |_| true).await? {
             self.pull(&format!("{repository}:{tag}"), options.clone(), progress.clone()).await?;
         }
         Ok(())

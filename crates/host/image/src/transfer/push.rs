@@ -12,6 +12,7 @@ use reqwest::{Body, Method};
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
+use skep_outbound::retry::is_temporary;
 use tokio_util::io::ReaderStream;
 
 use super::PROGRESS_INTERVAL;
@@ -214,6 +215,8 @@ async fn has_blob(session: &Session, digest: &Digest) -> Result<bool> {
 
 /// Number of attempts for an upload.
 const UPLOADS: u32 = 3;
+/// Pause after the first failed upload. It grows by as much with each further one.
+const UPLOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// Uploads a blob with a POST for its location and a PUT for its data. If the connection breaks, repeats both, because
 /// the location may have half a blob.
@@ -234,10 +237,11 @@ async fn upload(session: &Session, digest: &Digest, size: u64, body: &(dyn Fn() 
             .attempts(1);
         match session.send_ok(&request).await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(refusal)) if refusal.status < 500 || attempt == UPLOADS => return Err(refusal.into_error()),
+            Ok(Err(refusal)) if !is_temporary(refusal.status) || attempt == UPLOADS => return Err(refusal.into_error()),
             Err(error) if attempt == UPLOADS => return Err(error),
             Ok(Err(_)) | Err(_) => tracing::debug!(%digest, attempt, "upload failed, trying again"),
         }
+        tokio::time::sleep(UPLOAD_PAUSE * attempt).await;
         attempt += 1;
     }
 }

@@ -5,6 +5,7 @@ use rustls::sign::SingleCertAndKey;
 use skep_model::proxy::{PURPOSE_LABEL, Purpose, SUBJECT_LABEL};
 use skep_model::secret::SecretBytes;
 use skep_model::{Meta, SecretId};
+use skep_outbound::tls::AnyServer;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -33,7 +34,7 @@ impl Host {
 
     /// Returns the name in the certificate that a client gets, or `None` if the handshake fails.
     async fn certificate_for(&self, name: &str) -> Option<String> {
-        let stream = self.handshake(name, client::trusting()).await.ok()?;
+        let stream = self.handshake(name, AnyServer::unchecked_config()).await.ok()?;
         Some(pem::describe_der(&stream.get_ref().1.peer_certificates()?[0]).unwrap().names.concat())
     }
 }
@@ -98,13 +99,17 @@ async fn a_router_that_asks_for_client_certificates_cannot_be_reached_without_on
     };
     let presenting = |bundle: &str| {
         let key = SingleCertAndKey::from(pem::key(bundle).unwrap());
-        let mut config = client::trusting();
+        let mut config = AnyServer::unchecked_config();
         config.client_auth_cert_resolver = Arc::new(key);
         config
     };
-    assert_eq!(ask_bank("bank", client::trusting()).await, None);
+    assert_eq!(ask_bank("bank", AnyServer::unchecked_config()).await, None);
     assert_eq!(ask_bank("bank", presenting(&issue("stranger"))).await, None);
-    assert_eq!(ask_bank("open", client::trusting()).await, Some(421), "a handshake for another name does not count");
+    assert_eq!(
+        ask_bank("open", AnyServer::unchecked_config()).await,
+        Some(421),
+        "a handshake for another name does not count"
+    );
     assert_eq!(bank.request_count(), 0);
     assert_eq!(ask_bank("bank", presenting(&authority::issue(&signer, "ann").unwrap())).await, Some(200));
 }

@@ -216,7 +216,11 @@ impl Backend {
                 format!("{}.{}", self.host().replace('.', "-"), identity_domain(pool)),
             )),
             (Scheme::Https, _) => Some((
-                if transport.skips_verification { client::trusting() } else { client::verifying(&transport.roots) },
+                if transport.skips_verification {
+                    skep_outbound::tls::AnyServer::unchecked_config()
+                } else {
+                    client::verifying(&transport.roots)
+                },
                 transport.server_name.as_deref().unwrap_or(self.host()).to_owned(),
             )),
             _ => None,

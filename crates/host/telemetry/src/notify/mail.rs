@@ -67,7 +67,8 @@ fn qualified(hostname: &str, sender_domain: &str) -> String {
 }
 
 fn transport(settings: &Settings, url: &reqwest::Url, own_name: String) -> Result<SmtpTransport, Error> {
-    let roots = http::roots(settings.text(settings::TRUSTED_CA)).flat_map(|der| Certificate::from_der(der.to_vec()));
+    let roots = skep_outbound::tls::authorities(settings.text(settings::TRUSTED_CA))
+        .flat_map(|der| Certificate::from_der(der.to_vec()));
     let tls = TlsParameters::builder(url.host_str().unwrap_or_default().to_owned());
     let tls = roots.fold(tls, |tls, root| tls.add_root_certificate(root)).build()?;
     let tls = match url.scheme() {

@@ -169,7 +169,7 @@ impl Swarm {
                     let digest = Some(format!("sha256:{:064}", self.pushes));
                     let volumes = Vec::from_iter(name.contains("postgres").then(|| "/var/lib/data".to_owned()));
                     let found = if name.contains("lost") {
-                        Err("not found".into())
+                        Err(crate::MissingImage::NotFound("not found".into()))
                     } else {
                         Ok(FoundImage { digest, volumes })
                     };

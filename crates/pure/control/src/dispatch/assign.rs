@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use skep_model::Labels;
 use skep_model::anywhere::{HOSTS_VNI, TunnelHost, TunnelKeys};
 use skep_model::assignment::{AssignmentSet, NodeRecord};
 use skep_model::node::{Node, NodeState};
 use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, Service};
+use skep_model::settings::TRUSTED_CA;
 use skep_model::task::{Task, TaskState};
 use skep_model::traffic::weight;
 use skep_model::volume::Volume;
@@ -50,6 +52,7 @@ pub struct Assigner<'a> {
     proxy_secrets: Vec<Secret>,
     orders: Orders<'a>,
     pod_inputs: PodInputs,
+    settings: Labels,
 }
 
 impl<'a> Assigner<'a> {
@@ -76,11 +79,13 @@ impl<'a> Assigner<'a> {
             proxy_secrets: proxy_secrets::all(view),
             orders: Orders::new(view),
             pod_inputs: PodInputs::default(),
+            settings: settings_of_hosts(view),
         }
     }
 
     pub fn assignments(&mut self, node_id: &NodeId) -> AssignmentSet {
         let mut set = AssignmentSet::default();
+        set.settings.clone_from(&self.settings);
         set.tunnel_hosts.clone_from(&self.tunnel_hosts);
         set.tunnel_keys.extend(anywhere::keys(self.view).map(|keys| (HOSTS_VNI, keys.clone())));
         for task in self.view.tasks_of_node(node_id) {
@@ -171,6 +176,11 @@ impl<'a> Assigner<'a> {
 }
 
 /// Returns `None` for a node whose address is not known yet.
+fn settings_of_hosts(view: &View) -> Labels {
+    let authorities = view.settings().text(TRUSTED_CA).to_owned();
+    if authorities.is_empty() { Labels::new() } else { [(TRUSTED_CA.key.to_owned(), authorities)].into() }
+}
+
 fn node_record(node: &Node, ingress: Option<&NetworkId>) -> Option<NodeRecord> {
     let of_proxy = node.attachments.iter().filter(|(network, _)| Some(*network) != ingress);
     Some(NodeRecord {

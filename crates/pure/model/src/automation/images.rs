@@ -42,6 +42,11 @@ impl Policy for ImageUpdates {
     }
 }
 
+/// Whether a range of versions could choose this tag.
+pub fn is_version(tag: &str) -> bool {
+    VersionTag::parse(tag).is_some()
+}
+
 /// A tag such as `v1.4.2-alpine`.
 pub(super) struct VersionTag<'a> {
     version: Version,

@@ -45,6 +45,8 @@ enum Load {
 #[derive(Clone)]
 pub struct Connection {
     channel: Channel,
+    address: Arc<str>,
+    network: HostsNetwork,
 }
 
 impl Connection {
@@ -98,6 +100,7 @@ impl Connection {
         };
         let config = Arc::new(config);
         let name = ServerName::try_from(name.to_owned()).map_err(|error| NodeError::Certificate(error.to_string()))?;
+        let (own_address, own_network) = (address.clone(), network.clone());
         let connector = tower::service_fn(move |_: Uri| {
             let (address, name, config) = (address.clone(), name.clone(), config());
             let network = network.clone();
@@ -114,7 +117,18 @@ impl Connection {
                 Ok::<_, io::Error>(TokioIo::new(stream))
             }
         });
-        Ok(Self { channel: endpoint.connect_with_connector_lazy(connector) })
+        Ok(Self {
+            channel: endpoint.connect_with_connector_lazy(connector),
+            address: own_address,
+            network: own_network,
+        })
+    }
+
+    /// Whether the port takes a connection in time. The kernel of a busy host does so at once, while a dead host and a
+    /// firewall do not.
+    #[skep_boxed::boxed]
+    pub async fn is_port_open(&self, limit: std::time::Duration) -> bool {
+        matches!(tokio::time::timeout(limit, self.network.connect(&self.address)).await, Ok(Ok(_)))
     }
 
     pub fn ca(&self) -> CaClient<Channel> {

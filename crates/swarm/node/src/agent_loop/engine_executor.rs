@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::{StreamExt, stream};
 use skep_agent::slot::Found;
 use skep_agent::spec::{self, ContainerPlan, FileMount, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
@@ -110,6 +111,10 @@ impl EngineExecutor {
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
     /// written, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
+        crate::sharing::patiently(crate::sharing::PULL_PATIENCE, || self.try_to_get_image(request).boxed()).await
+    }
+
+    async fn try_to_get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
         let images = self.engine.images();
         if images.resolve(&request.image).is_ok() {
             return images.renew_borrowed(&request.image).await;
@@ -135,7 +140,7 @@ impl EngineExecutor {
         }
         let options = PullOptions { auth: auth_of(request)?, platform: None };
         match self.engine.images().pull(&request.image, options, ProgressSender::silent()).await {
-            Err(error @ ImageError::Registry(_)) => {
+            Err(error) if error.is_without_verdict() => {
                 tracing::info!(image = request.image, %error, "cannot reach the registry: using the host's image");
                 Ok(())
             }
@@ -148,8 +153,10 @@ impl EngineExecutor {
         match self.get_image(request).await {
             Ok(()) => Ok(()),
             Err(ImageError::Invalid(reason)) => Err(reason),
-            // The image exists, so Docker's text below would mislead.
-            Err(error) if error.is_disk_full() || error.is_wrong_content() => {
+            // The image exists or may exist, so Docker's text below would mislead.
+            Err(error)
+                if error.is_disk_full() || error.is_wrong_content() || matches!(error, ImageError::Unavailable(_)) =>
+            {
                 Err(format!("cannot get image {}: {}", familiar(&request.image), error.sentence()))
             }
             Err(error) => {

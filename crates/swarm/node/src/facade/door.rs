@@ -18,8 +18,8 @@ use crate::boxed;
 use crate::clock::now;
 use crate::manager::Manager;
 
-/// Time limit for a registry to resolve an image's digest.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the nodes to resolve an image, after that of its registry.
+const NODES_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that this manager's view gets to reach a version that the caller has read elsewhere, or that the leader has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// An intent is decided again on a newer view if an object that it depends on has changed, up to this many times.
@@ -134,7 +134,8 @@ impl Node {
             }
             Errand::ResolveImage { image, credentials } => {
                 let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));
-                facts.image = Some(match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
+                let limit = self.inner.host().sharing.registry_deadline(&image) + NODES_TIMEOUT;
+                facts.image = Some(match tokio::time::timeout(limit, asked).await {
                     Ok(Ok(found)) => ImageLookup::Found { digest: found.digest.map(|digest| digest.to_string()) },
                     Ok(Err(_)) | Err(_) => ImageLookup::Failed,
                 });
@@ -206,6 +207,7 @@ pub fn node_error(denied: Denied) -> NodeError {
         Denied::Forbidden(text) => NodeError::Forbidden(text),
         Denied::Lookup(error) => error.into(),
         Denied::Invalid(text) => NodeError::Invalid(text),
+        Denied::MissingImage(text) => NodeError::MissingImage(text),
         Denied::BadRequest(text) => NodeError::BadRequest(text),
         Denied::Rpc { code, text, kind } => NodeError::Refused { code, text, kind },
         Denied::Store(refused) => NodeError::Store(refused),

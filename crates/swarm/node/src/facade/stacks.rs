@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use skep_access::{
-    BlobKind, Caller, Deployment, Facts, FoundImage, ImageQuery, Intent, Reply, StackRollback, WantedRevision,
-    may_change_stack, stack_basis,
+    BlobKind, Caller, Deployment, Facts, FoundImage, ImageQuery, Intent, MissingImage, Reply, StackRollback,
+    WantedRevision, may_change_stack, stack_basis,
 };
 use skep_cluster::{NodeError, Result};
+use skep_image::ImageError;
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::fits_a_config;
 use skep_model::stack::plan::StackPlan;
@@ -18,9 +19,12 @@ use skep_store::{Batch, Format, Store};
 use super::{Node, node_error, registry_auth};
 use crate::boxed;
 use crate::clock::now;
+use crate::sharing::patiently;
 
 /// Time limit for looking up one image. A deploy is refused after it, so it is longer than that of a single service.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);
+/// Time within which a look-up begins again while the registry or a node is busy.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(30);
 const PARALLEL_LOOKUPS: usize = 16;
 
 /// The answer to a deploy or a rollback. The leader rolls the revision out afterwards.
@@ -150,7 +154,7 @@ impl Node {
     pub(super) async fn look_up_images(
         &self,
         queries: BTreeMap<ImageQuery, Option<SecretBytes>>,
-    ) -> Vec<(ImageQuery, std::result::Result<FoundImage, String>)> {
+    ) -> Vec<(ImageQuery, std::result::Result<FoundImage, MissingImage>)> {
         let lookups = Vec::from_iter(queries.into_iter().map(|(query, credentials)| self.look_up(query, credentials)));
         stream::iter(lookups).buffer_unordered(PARALLEL_LOOKUPS).collect().await
     }
@@ -159,12 +163,15 @@ impl Node {
         &self,
         query: ImageQuery,
         credentials: Option<SecretBytes>,
-    ) -> (ImageQuery, std::result::Result<FoundImage, String>) {
-        let asked = self.look_up_image(&query.image, registry_auth(credentials.as_ref()), query.is_on_nodes);
-        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, asked).await {
+    ) -> (ImageQuery, std::result::Result<FoundImage, MissingImage>) {
+        let ask = || self.look_up_image(&query.image, registry_auth(credentials.as_ref()), query.is_on_nodes);
+        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, patiently(LOOKUP_PATIENCE, ask)).await {
             Ok(Ok(found)) => Ok(FoundImage { digest: found.digest, volumes: found.volumes }),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("there was no answer within {} s", LOOKUP_TIMEOUT.as_secs())),
+            Ok(Err(ImageError::Unavailable(reason))) => Err(MissingImage::Unavailable(reason)),
+            Ok(Err(error)) => Err(MissingImage::NotFound(error.to_string())),
+            Err(_) => {
+                Err(MissingImage::Unavailable(format!("there was no answer within {} s", LOOKUP_TIMEOUT.as_secs())))
+            }
         };
         (query, found)
     }

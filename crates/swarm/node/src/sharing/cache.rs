@@ -55,7 +55,7 @@ impl CacheSearch for Search {
             (self.builders.get_or_init(|| self.find_builders()).await, &Question::Step(key.to_owned()));
         let answers =
             builders.iter().filter(|(_, answers)| answers.load(Ordering::Relaxed)).map(|(peer, answers)| async move {
-                let answer = peer.ask::<Option<Record>>(question, DEADLINE).await;
+                let answer = peer.ask::<Option<Record>>(question, DEADLINE).await.ok();
                 answers.fetch_and(answer.is_some(), Ordering::Relaxed);
                 Some((peer, answer??))
             });

@@ -1,20 +1,22 @@
 //! Fetches an image from the members that have it.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use futures_util::future::join_all;
 use serde_bytes::ByteBuf;
 use skep_boxed::boxed;
 use skep_cluster::message::Question;
 use skep_image::{Attempt, Digest, ImageError, ImageId, Peers};
-use skep_model::Timestamp;
 use skep_model::reference::Reference;
+use skep_model::{NodeId, Timestamp};
 use skep_os::clock::now;
+use skep_os::locked;
 use tokio::sync::watch;
 
 use super::Sharing;
 use super::meaning::LOOKUP_DEADLINE;
-use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, Peer, Source};
+use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, NoAnswer, Peer, Source};
 use crate::member::Member;
 
 /// An entry of [`Sharing::fetching`], removed when this is dropped.
@@ -30,13 +32,42 @@ impl Drop for Fetching {
     }
 }
 
+/// The time of this host's first try for each image that it has lately tried to get.
+///
+/// A host waits only for hosts of a lower rank. If a fetch that starts again took a new rank, it could wait for a host
+/// that already waits for it.
+#[derive(Default)]
+pub(super) struct Ranks(Mutex<BTreeMap<Digest, Tries>>);
+
+struct Tries {
+    first: Timestamp,
+    last: Timestamp,
+}
+
+impl Ranks {
+    /// Records a try, and returns its rank.
+    fn of(&self, digest: &Digest, now: Timestamp) -> Timestamp {
+        let mut all = locked(&self.0);
+        // By then, nobody who has seen the old rank waits any more.
+        all.retain(|_, tries| now.since(tries.last) < 2 * DOWNLOAD_DEADLINE);
+        let tries = all.entry(digest.clone()).or_insert(Tries { first: now, last: now });
+        tries.last = now;
+        tries.first
+    }
+}
+
+fn too_busy(node: &NodeId) -> ImageError {
+    ImageError::Unavailable(format!("the node {node} may have the image, but has not sent it in time"))
+}
+
 impl Sharing {
     /// Waits for another fetch of the image on this host, and begins this one.
     async fn begin(&self, digest: &Digest) -> Fetching {
         loop {
             self.fetched(digest).await;
             let mut begun = None;
-            self.fetching.send_modify(|all| _ = all.entry(digest.clone()).or_insert_with(|| *begun.insert(now())));
+            let mut begin = || *begun.insert(self.ranks.of(digest, now()));
+            self.fetching.send_modify(|all| _ = all.entry(digest.clone()).or_insert_with(&mut begin));
             if let Some(since) = begun {
                 return Fetching { all: self.fetching.clone(), digest: digest.clone(), since };
             }
@@ -55,15 +86,23 @@ impl Sharing {
         let (own, question) = ((*since, member.node_id()), Question::Rank(digest.to_string()));
         let peers = Peer::all(member, |id| *id != own.1 && !member.has_lost(id));
         let ranks = join_all(peers.iter().map(|peer| peer.ask::<Option<_>>(&question, ANSWER_DEADLINE))).await;
-        let ranked = ranks.into_iter().zip(&peers).filter_map(|(rank, peer)| Some((rank??, peer.id.clone())));
+        let slow = ranks.iter().zip(&peers).find(|(rank, _)| **rank == Err(NoAnswer::Slow));
+        let mut delay = slow.map(|(_, peer)| too_busy(&peer.id));
+        let ranked = ranks.into_iter().zip(&peers).filter_map(|(rank, peer)| Some((rank.ok()??, peer.id.clone())));
         let question = Question::Documents(digest.to_string());
         let mut sources = skep_control::sharing::sources(&own, ranked.collect());
         sources.sort_by_cached_key(|id| self.shunned.contains(id));
         let mut wrong_content = None;
         for id in sources {
             let Some(peer) = peers.iter().find(|peer| peer.id == id) else { continue };
-            let Some(documents) = peer.ask::<Vec<ByteBuf>>(&question, DOWNLOAD_DEADLINE).await else { continue };
-            let documents = documents.into_iter().map(ByteBuf::into_vec).collect();
+            let documents = match peer.ask::<Vec<ByteBuf>>(&question, DOWNLOAD_DEADLINE).await {
+                Ok(documents) => documents.into_iter().map(ByteBuf::into_vec).collect(),
+                Err(NoAnswer::Slow) => {
+                    delay = Some(too_busy(&id));
+                    continue;
+                }
+                Err(NoAnswer::Absent) => continue,
+            };
             let source = Source { peer, is_shunned: self.shunned.contains(&id) };
             let Err(error) = self.images.receive(digest, documents, &source).await else {
                 tracing::info!(%digest, node.id = %id, "received an image from another node");
@@ -76,9 +115,14 @@ impl Sharing {
             } else if error.is_disk_full() {
                 // The next host's copy is as large.
                 return Some(error);
+            } else {
+                delay = Some(ImageError::Unavailable(format!(
+                    "the transfer from the node {id} broke: {}",
+                    error.sentence()
+                )));
             }
         }
-        wrong_content
+        wrong_content.or(delay)
     }
 }
 
@@ -99,7 +143,7 @@ impl Peers for Sharing {
         for manager in Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id)) {
             let question =
                 Question::TaskImage { image: image.to_string(), may_pull: may_pull && manager.id != member.node_id() };
-            if let Some(Some(id)) = manager.ask(&question, DOWNLOAD_DEADLINE).await {
+            if let Ok(Some(id)) = manager.ask(&question, DOWNLOAD_DEADLINE).await {
                 return match self.fetch(&id).await.and_then(|attempt| attempt.failure) {
                     Some(error) => Err(error),
                     None => Ok(self.images.offers_copy(&id).map(|_| id)),
@@ -114,10 +158,22 @@ impl Peers for Sharing {
         let mut managers = Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id));
         managers.sort_by_key(|manager| manager.id != member.node_id());
         for manager in managers {
-            if let Some(answer) = manager.ask(&Question::RunImage(name.to_string()), LOOKUP_DEADLINE).await {
+            if let Ok(answer) = manager.ask(&Question::RunImage(name.to_string()), LOOKUP_DEADLINE).await {
                 return answer;
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_that_starts_again_keeps_its_rank_while_others_may_wait_for_it() {
+        let (ranks, digest) = (Ranks::default(), Digest::of(b"image"));
+        let ranks = [1, 2, 1000, 2000, 4000].map(|second| ranks.of(&digest, Timestamp::from_secs(second)));
+        assert_eq!(ranks, [1, 1, 1, 1, 4000].map(Timestamp::from_secs));
     }
 }

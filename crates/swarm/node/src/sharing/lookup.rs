@@ -5,19 +5,19 @@ use skep_image::{ImageError, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
 
 use super::Sharing;
-use super::names::{Claim, Registry, claims};
+use super::names::{Registry, claims, require_all};
 
 impl Sharing {
     /// Follows the rules of [`Self::resolve`], but also succeeds for an image that must stay unpinned.
     pub(crate) async fn look_up(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<LookedUp, ImageError> {
         if self.is_own_build(name)
-            && let Some(image) = self.among_nodes(name, Registry::Unknown).await
+            && let Some(image) = self.among_nodes(name, Registry::Unknown).await?
         {
             return Ok(image);
         }
         match self.images.look_up(name, auth).await {
             Err(error) => match self.registry_after(name, &error) {
-                Some(registry) => self.among_nodes(name, registry).await.ok_or(error),
+                Some(registry) => self.among_nodes(name, registry).await?.ok_or(error),
                 None => Err(error),
             },
             found => found,
@@ -27,8 +27,8 @@ impl Sharing {
     /// Asks no registry.
     pub(crate) async fn look_up_on_nodes(&self, name: &Reference) -> Result<LookedUp, ImageError> {
         let found = match &name.digest {
-            Some(id) => self.built(name, id).await,
-            None => self.among_nodes(name, Registry::LacksName).await,
+            Some(id) => self.built(name, id).await?,
+            None => self.among_nodes(name, Registry::LacksName).await?,
         };
         found.or_else(|| self.images.look_up_here(name)).ok_or_else(|| {
             let name = name.familiar();
@@ -36,27 +36,30 @@ impl Sharing {
         })
     }
 
-    async fn among_nodes(&self, name: &Reference, registry: Registry) -> Option<LookedUp> {
-        let (image, is_pinned) = self.choose_among_nodes(name, registry).await?;
-        Some(LookedUp { digest: is_pinned.then(|| image.id.to_string()), volumes: image.volumes })
+    async fn among_nodes(&self, name: &Reference, registry: Registry) -> Result<Option<LookedUp>, ImageError> {
+        let Some((image, is_pinned)) = self.choose_among_nodes(name, registry).await? else { return Ok(None) };
+        Ok(Some(LookedUp { digest: is_pinned.then(|| image.id.to_string()), volumes: image.volumes }))
     }
 
     /// The id must have this name on a node or in a kept revision. Otherwise an operator could pin the image of another
     /// stack.
-    async fn built(&self, name: &Reference, id: &str) -> Option<LookedUp> {
-        let member = self.member()?;
-        let view = member.manager()?.view();
+    async fn built(&self, name: &Reference, id: &str) -> Result<Option<LookedUp>, ImageError> {
+        let Some(member) = self.member() else { return Ok(None) };
+        let Some(view) = member.manager().map(|manager| manager.view()) else { return Ok(None) };
         let is_kept = kept_images(&view).iter().any(|image| image.parse().as_ref() == Ok(name));
         let asked = Reference { digest: name.digest.clone().filter(|_| is_kept), ..name.clone() };
         // Most builds are made on this host, and a node that has just died would delay the answers.
         let image = match self.images.unpublished(&asked).filter(|image| image.id.as_str() == id) {
             Some(image) => image,
             None => {
-                let mut offers =
-                    claims(&member, &view, &asked).await.into_iter().filter_map(|Claim { image, .. }| image);
-                offers.find(|image| image.id.as_str() == id)?
+                let claims = claims(&member, &view, &asked).await;
+                let mut offers = claims.iter().filter_map(|claim| claim.image.as_ref());
+                match offers.find(|image| image.id.as_str() == id) {
+                    Some(image) => image.clone(),
+                    None => return require_all(name, &claims).map(|()| None),
+                }
             }
         };
-        Some(LookedUp { digest: Some(id.to_owned()), volumes: image.volumes })
+        Ok(Some(LookedUp { digest: Some(id.to_owned()), volumes: image.volumes }))
     }
 }

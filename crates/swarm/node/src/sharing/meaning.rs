@@ -14,13 +14,15 @@ use skep_os::locked;
 use tokio::time::{Instant, timeout};
 
 use super::Sharing;
-use super::names::{Registry, choose, claims, is_per_node};
+use super::names::{Registry, choose, claims, is_per_node, require_all};
 use crate::member::Member;
 
 /// Time limit for a registry to name a tag's digest.
-const REGISTRY_DEADLINE: Duration = Duration::from_secs(3);
+const REGISTRY_DEADLINE: Duration = Duration::from_secs(20);
+/// The same for Docker Hub on a host that has never reached it. Its firewall may drop the packets.
+const UNSEEN_HUB_DEADLINE: Duration = Duration::from_secs(3);
 /// Time limit for a manager that asks the nodes and a registry.
-pub(super) const LOOKUP_DEADLINE: Duration = Duration::from_secs(6);
+pub(super) const LOOKUP_DEADLINE: Duration = Duration::from_secs(40);
 /// Longest time between a client's look at an image and the write that uses it.
 const PIN_REMEMBERED_FOR: Duration = Duration::from_mins(10);
 const MAX_RECENT_PINS: usize = 1000;
@@ -85,12 +87,19 @@ impl Sharing {
         let Some(view) = member.manager().map(|manager| manager.view()) else { return Meaning::Unknown };
         let claims = claims(&member, &view, &name).await;
         match choose(&name, claims.iter(), registry) {
+            _ if require_all(&name, &claims).is_err() => Meaning::Unknown,
             Some(image) if is_per_node(&name, &image, &claims) => Meaning::PerNode,
-            Some(image) if query.is_pinned || claims.iter().all(|claim| claim.has_answered) => {
+            Some(image) if query.is_pinned || claims.iter().all(|claim| claim.silence.is_none()) => {
                 Meaning::Digest(image.id.to_string())
             }
             Some(_) | None => Meaning::Unknown,
         }
+    }
+
+    /// Returns the time that a user waits for a registry, before a service is written without its answer.
+    pub(crate) fn registry_deadline(&self, name: &Reference) -> Duration {
+        let may_be_blocked = name.domain == "docker.io" && self.images.is_without_hub() && !self.is_own_build(name);
+        if may_be_blocked { UNSEEN_HUB_DEADLINE } else { REGISTRY_DEADLINE }
     }
 
     /// Returns the registry's digest, or `None` for the built-in image. After an error the nodes decide.
@@ -98,8 +107,8 @@ impl Sharing {
         if self.is_own_build(name) {
             return Err(Registry::Unknown);
         }
-        let answer = timeout(REGISTRY_DEADLINE, self.images.digest_in_registry(name, auth)).await;
-        let answer = answer.unwrap_or_else(|_| Err(ImageError::Registry("the registry does not answer".into())));
+        let answer = timeout(self.registry_deadline(name), self.images.digest_in_registry(name, auth)).await;
+        let answer = answer.unwrap_or_else(|_| Err(ImageError::Unavailable("the registry does not answer".into())));
         answer.map_err(|error| Registry::after(&error, self.images.is_without_hub()))
     }
 

@@ -8,6 +8,7 @@ mod fetch;
 mod lookup;
 mod meaning;
 mod names;
+mod patience;
 mod peer;
 mod serve;
 mod shun;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 
 pub use self::meaning::registry_auth;
 pub(crate) use self::names::used_by_services;
+pub(crate) use self::patience::{PULL_PATIENCE, patiently};
 pub(crate) use self::serve::router;
 use self::shun::Shunned;
 use crate::member::Member;
@@ -33,6 +35,7 @@ pub(crate) struct Sharing {
     node: OnceLock<Weak<dyn CurrentMember>>,
     /// Images that this host is getting, with the time at which it began.
     fetching: watch::Sender<BTreeMap<Digest, Timestamp>>,
+    ranks: fetch::Ranks,
     shunned: Arc<Shunned>,
     recent_pins: meaning::RecentPins,
 }
@@ -44,6 +47,7 @@ impl Sharing {
             builder,
             node: OnceLock::new(),
             fetching: watch::Sender::default(),
+            ranks: fetch::Ranks::default(),
             shunned: Arc::default(),
             recent_pins: meaning::RecentPins::default(),
         });

@@ -16,7 +16,7 @@ use skep_model::reference::Reference;
 use skep_store::View;
 
 use super::Sharing;
-use super::peer::{ANSWER_DEADLINE, Peer, ask_managers};
+use super::peer::{ANSWER_DEADLINE, NoAnswer, Peer, ask_managers};
 use crate::member::Member;
 
 /// A node's answer to [`Question::Name`].
@@ -24,7 +24,9 @@ pub(super) struct Claim {
     trust: Trust,
     /// The node's own, as uname has it.
     pub(super) architecture: String,
-    pub(super) has_answered: bool,
+    pub(super) hostname: String,
+    /// `None` if it has answered.
+    pub(super) silence: Option<NoAnswer>,
     pub(super) image: Option<Unpublished>,
 }
 
@@ -35,12 +37,26 @@ pub(super) async fn claims(member: &Member, view: &View, name: &Reference) -> Ve
     let claims = asked.into_values().map(|node| async move {
         let answer = match peers.iter().find(|peer| peer.id == node.id) {
             Some(peer) => peer.ask::<Option<_>>(question, ANSWER_DEADLINE).await,
-            None => None,
+            None => Err(NoAnswer::Absent),
         };
+        let hostname = node.description.hostname.clone();
         let architecture = node.description.architecture.clone();
-        Claim { trust: trust(node), architecture, has_answered: answer.is_some(), image: answer.flatten() }
+        Claim {
+            trust: trust(node),
+            architecture,
+            hostname,
+            silence: answer.as_ref().err().copied(),
+            image: answer.ok().flatten(),
+        }
     });
     join_all(claims).await
+}
+
+/// Fails if a node was too slow. It may have the image, or a newer one, so the other answers decide nothing.
+pub(super) fn require_all(name: &Reference, claims: &[Claim]) -> Result<(), ImageError> {
+    let Some(slow) = claims.iter().find(|claim| claim.silence == Some(NoAnswer::Slow)) else { return Ok(()) };
+    let (host, name) = (&slow.hostname, name.familiar());
+    Err(ImageError::Unavailable(format!("{host} is too busy to say whether it has the image {name}")))
 }
 
 /// The registry's part in the choice of an image.
@@ -127,13 +143,13 @@ impl Sharing {
         auth: Option<RegistryAuth>,
     ) -> Result<Distribution, ImageError> {
         if self.is_own_build(name)
-            && let Some(image) = self.pin(name, Registry::Unknown).await
+            && let Some(image) = self.pin(name, Registry::Unknown).await?
         {
             return Ok(image.into());
         }
         match self.images.distribution_inspect(&name.to_string(), auth).await {
             Err(error) => match self.registry_after(name, &error) {
-                Some(registry) => self.pin(name, registry).await.map(Into::into).ok_or(error),
+                Some(registry) => self.pin(name, registry).await?.map(Into::into).ok_or(error),
                 None => Err(error),
             },
             answer => answer,
@@ -149,30 +165,37 @@ impl Sharing {
     /// Returns `None` if the nodes must not be asked after this error. A registry that the user named keeps the last
     /// word, because scripts ask it whether an image has been pushed.
     pub(super) fn registry_after(&self, name: &Reference, error: &ImageError) -> Option<Registry> {
-        let may_ask_nodes = name.domain == "docker.io" || matches!(error, ImageError::Registry(_));
+        let may_ask_nodes = name.domain == "docker.io" || error.is_without_verdict();
         may_ask_nodes.then(|| Registry::after(error, self.images.is_without_hub()))
     }
 
     /// Returns the image to which services with this name are pinned.
-    async fn pin(&self, name: &Reference, registry: Registry) -> Option<Unpublished> {
-        let (image, is_pinned) = self.choose_among_nodes(name, registry).await?;
+    async fn pin(&self, name: &Reference, registry: Registry) -> Result<Option<Unpublished>, ImageError> {
+        let Some((image, is_pinned)) = self.choose_among_nodes(name, registry).await? else { return Ok(None) };
         if is_pinned && name.digest.is_none() {
             self.note_pin_of_tag(name, &image.id);
         }
-        is_pinned.then_some(image)
+        Ok(is_pinned.then_some(image))
     }
 
     /// Returns the image that a name means among the nodes, and whether services are pinned to it.
-    pub(super) async fn choose_among_nodes(&self, name: &Reference, registry: Registry) -> Option<(Unpublished, bool)> {
-        let member = self.member()?;
-        let claims = claims(&member, &member.manager()?.view(), name).await;
+    pub(super) async fn choose_among_nodes(
+        &self,
+        name: &Reference,
+        registry: Registry,
+    ) -> Result<Option<(Unpublished, bool)>, ImageError> {
+        let Some((member, manager)) = self.member().and_then(|member| Some((member.clone(), member.manager()?))) else {
+            return Ok(None);
+        };
+        let claims = claims(&member, &manager.view(), name).await;
+        require_all(name, &claims)?;
         let Some(image) = choose(name, claims.iter(), registry) else {
             warn_of_ignored(name, &claims);
-            return None;
+            return Ok(None);
         };
         // A node that does not answer has an older release or a closed port, and could not fetch the pinned image.
-        let stays_local = claims.iter().any(|claim| !claim.has_answered) || is_per_node(name, &image, &claims);
-        Some((image, !stays_local))
+        let stays_local = claims.iter().any(|claim| claim.silence.is_some()) || is_per_node(name, &image, &claims);
+        Ok(Some((image, !stays_local)))
     }
 
     /// Finds an image for a node that could not pull it, and has a task with it, gets the volume of such a task, or
@@ -263,7 +286,13 @@ mod tests {
                 is_built: true,
                 volumes: Vec::new(),
             };
-            let claim = Claim { trust, architecture: String::new(), has_answered: true, image: Some(image) };
+            let claim = Claim {
+                trust,
+                architecture: String::new(),
+                hostname: String::new(),
+                silence: None,
+                image: Some(image),
+            };
             choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error, false)).is_some()
         };
         let rate_limit = || ImageError::Registry("toomanyrequests".into());

@@ -1,5 +1,6 @@
 //! Calls to other members. A connection lasts for one fetch or one build.
 
+use std::error::Error as _;
 use std::io;
 use std::time::Duration;
 
@@ -8,20 +9,32 @@ use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
 use skep_boxed::boxed;
 use skep_cluster::message::Question;
+use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, pack, unpack};
 use skep_image::{ByteStream, DiffId, LayerSource};
 use skep_model::NodeId;
 use skep_model::cluster::GOSSIP_PORT;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::member::Member;
 
-/// Time limit for a question that is answered from memory, including the connection.
-pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
+/// Time limit for a question that is answered from memory, however busy the host is.
+pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(15);
+/// Silence after which a peer's port is probed, and the time limit of that. So a dead host costs twice as long.
+const PROBE_TIME: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Time limit for a question whose answer waits for a download. Pings find a dead host long before.
 pub(super) const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(600);
 /// A layer of which nothing arrives for this long counts as broken.
 const READ_DEADLINE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoAnswer {
+    /// Its port is open, but it has not answered in time. It may well have what was asked for.
+    Slow,
+    /// It is dead, behind a firewall or of an older release, or it has refused.
+    Absent,
+}
 
 #[derive(Clone)]
 pub(super) struct Peer {
@@ -41,11 +54,43 @@ impl Peer {
         peers.collect()
     }
 
-    /// Returns `None` if there is no answer in time.
-    pub(super) async fn ask<T: DeserializeOwned>(&self, question: &Question, deadline: Duration) -> Option<T> {
-        let reply = timeout(deadline, self.connection.sharing().ask(pack(question)).boxed()).await.ok()?;
-        let answer = reply.and_then(|reply| unpack(reply.get_ref()));
-        answer.inspect_err(|status| tracing::debug!(node.id = %self.id, %status, "a peer did not answer")).ok()
+    /// Waits for the answer while the peer's port is open, and asks again if the call breaks.
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        question: &Question,
+        deadline: Duration,
+    ) -> Result<T, NoAnswer> {
+        let reply = timeout(deadline, self.call(question).boxed()).await.unwrap_or(Err(NoAnswer::Slow))?;
+        unpack(&reply).map_err(|_| NoAnswer::Absent)
+    }
+
+    async fn call(&self, question: &Question) -> Result<Envelope, NoAnswer> {
+        let calls = async {
+            loop {
+                let status = match self.connection.sharing().ask(pack(question)).await {
+                    Ok(reply) => return Ok(reply.into_inner()),
+                    Err(status) => status,
+                };
+                tracing::debug!(node.id = %self.id, %status, "a peer did not answer");
+                // Only a failure of the transport has a source. The others are the peer's own verdict.
+                if status.source().is_none() || !self.connection.is_port_open(PROBE_TIME).await {
+                    return Err(NoAnswer::Absent);
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let port_closes = async {
+            sleep(PROBE_TIME).await;
+            // One probe is enough: the connection's pings notice a later death.
+            if self.connection.is_port_open(PROBE_TIME).await {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = calls => outcome,
+            () = port_closes => Err(NoAnswer::Absent),
+        }
     }
 }
 
@@ -57,7 +102,7 @@ pub(super) async fn ask_managers<T: DeserializeOwned>(
 ) -> Option<T> {
     let managers = Peer::all(member, |id| member.knows_manager(id));
     let answers: FuturesUnordered<_> = managers.iter().map(|manager| manager.ask(question, deadline)).collect();
-    answers.filter_map(std::future::ready).next().await
+    answers.filter_map(|answer| std::future::ready(answer.ok())).next().await
 }
 
 /// A peer as the sender of layers.

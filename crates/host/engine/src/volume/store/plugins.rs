@@ -39,18 +39,47 @@ pub(super) async fn mount(driver: &str, name: &str, container_id: &str) -> Resul
     path.ok_or_else(|| VolumeError::Internal(format!("mount {name}: plugin {driver} returned no absolute path")))
 }
 
+struct Discovery {
+    warnings: Vec<String>,
+    /// The error of a plugin that has not answered in time.
+    timeout: Option<String>,
+}
+
 impl VolumeStore {
     /// Registers the volumes that plugins have and this host does not know, such as those of other hosts. Returns a
     /// warning for each failure.
     #[boxed]
     pub async fn discover(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        self.ask_plugins().await.warnings
+    }
+
+    /// Like [`Self::discover`], but fails if the volume is still unknown and a plugin was too slow: it may have it.
+    pub(super) async fn seek(&self, name: &str) -> Result<()> {
+        match self.ask_plugins().await.timeout {
+            Some(timeout) if self.entry(name).is_err() => Err(VolumeError::Internal(format!(
+                "cannot tell whether the volume {name} exists: {timeout}. Try again, or name the volume's driver"
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn ask_plugins(&self) -> Discovery {
+        let (mut warnings, mut timeout) = (Vec::new(), None);
         for plugin in Plugin::all(Interface::VolumeDriver).await {
-            let answer = plugin
-                .call("List", &json!({}))
-                .await
-                .inspect_err(|error| warnings.push(format!("list {}: {error}", plugin.name())))
-                .unwrap_or_default();
+            let plugin = match plugin {
+                Ok(plugin) => plugin,
+                Err(error) => {
+                    warnings.push(timeout.insert(error.to_string()).clone());
+                    continue;
+                }
+            };
+            let answer = plugin.call("List", &json!({})).await.unwrap_or_else(|error| {
+                warnings.push(format!("list {}: {error}", plugin.name()));
+                if error.is_timeout() {
+                    timeout = Some(error.to_string());
+                }
+                serde_json::Value::Null
+            });
             for name in answer["Volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["Name"].as_str())
             {
                 if is_volume_name(name) && self.entry(name).is_err() {
@@ -63,14 +92,14 @@ impl VolumeStore {
                 }
             }
         }
-        warnings
+        Discovery { warnings, timeout }
     }
 
     /// Like [`Self::inspect`], but asks plugins for an unknown volume, and for the mount point of theirs.
     #[boxed]
     pub async fn look_up(&self, name: &str) -> Result<Volume> {
         if self.entry(name).is_err() {
-            self.discover().await;
+            self.seek(name).await?;
         }
         let mut volume = self.inspect(name)?;
         if let Some(driver) = self.entry(name)?.saved.plugin {

@@ -8,7 +8,7 @@ use skep_model::Timestamp;
 use skep_routes::resolver::Resolver;
 use x509_parser::extensions::ParsedExtension;
 
-use super::transport::{Http, ask, retry_after};
+use super::transport::{Http, ask};
 use crate::tls::pem;
 use crate::{Error, boxed};
 
@@ -33,7 +33,10 @@ pub async fn renewal_information(resolver: &Resolver, chain: &str) -> Result<Ren
     let response = ask(http.client.get(url)).await?;
     let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let time = |name: &str| Timestamp::parse_rfc3339(answer["suggestedWindow"][name].as_str()?);
-    Ok(RenewalInformation { window: time("start").zip(time("end")), retry_after: retry_after(response.headers()) })
+    Ok(RenewalInformation {
+        window: time("start").zip(time("end")),
+        retry_after: skep_outbound::retry::retry_after(response.headers()),
+    })
 }
 
 /// Returns the name under which the server knows the first certificate of `chain`.

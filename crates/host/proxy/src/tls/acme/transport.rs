@@ -1,19 +1,20 @@
-//! HTTP for the ACME library. Unlike the library's own client, this one follows the daemon's `HTTPS_PROXY`, limits the
+//! HTTP for the ACME library. Unlike the library's own client, this one uses the daemon's proxies, limits the
 //! size of answers, and keeps two headers that the library drops: `Retry-After` of a refusal, and `Link` of a chain.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{CONTENT_TYPE, LINK, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, LINK};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use skep_os::locked;
+use skep_outbound::retry::retry_after;
+use skep_outbound::tls::{Roots, certificates};
 
 use crate::error::{Error, Throttled};
-use crate::tls::client;
 
 /// Time limit of one request, or one run of a DNS hook.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,9 +34,10 @@ pub(super) struct Http {
 }
 
 impl Http {
+    /// `roots` is the PEM text of the only authorities to trust, or empty for the usual ones.
     pub(super) fn new(roots: &str) -> Result<Self, Error> {
-        let builder = reqwest::Client::builder().user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")));
-        let client = builder.timeout(STEP_TIMEOUT).tls_backend_preconfigured(client::verifying(roots)).build()?;
+        let roots = if roots.is_empty() { Roots::usual() } else { Roots::only(certificates(roots)) };
+        let client = skep_outbound::client_builder(roots.client_config(None)?).timeout(STEP_TIMEOUT).build()?;
         Ok(Self { client, last_chain: Arc::default() })
     }
 
@@ -71,12 +73,6 @@ pub(super) async fn ask(request: reqwest::RequestBuilder) -> Result<Response<Byt
         reason += &format!("; the server asks for a pause of {}", skep_model::time::in_words(pause));
     }
     Err(Error::Throttled(Throttled { reason, retry_after, is_outage: status == StatusCode::SERVICE_UNAVAILABLE }))
-}
-
-pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
-    text.parse().ok().map(|seconds: u32| Duration::from_secs(seconds.into())).or_else(until_date)
 }
 
 fn alternates(headers: &HeaderMap) -> Vec<String> {

@@ -12,7 +12,7 @@ use skep_model::task::ContainerSpec;
 use skep_model::volume::database;
 
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, Facts, ImageQuery};
+use crate::facts::{Errand, Facts, ImageQuery, MissingImage};
 use crate::intent::Deployment;
 
 pub(super) struct Pin {
@@ -30,7 +30,7 @@ pub(super) struct Pins<'a> {
     lacking: BTreeMap<ImageQuery, Option<SecretBytes>>,
 }
 
-/// Returns the container's credentials, which must not open another image than its own.
+/// Returns the container's credentials only if `image` is in the same repository.
 pub(super) fn credentials_for(image: &Reference, container: &ContainerSpec) -> Option<SecretBytes> {
     let credentials = container.pull_auth.as_ref()?;
     container.image.parse::<Reference>().is_ok_and(|own| own.name() == image.name()).then(|| credentials.clone())
@@ -152,7 +152,11 @@ impl<'a> Pins<'a> {
                 *known = known.take().or_else(|| credentials.cloned());
                 Ok(None)
             }
-            Some(Err(reason)) => Err(Denied::BadRequest(format!(
+            Some(Err(MissingImage::Unavailable(reason))) => Err(Denied::Internal(format!(
+                "cannot look up the image {} now: {reason}. Nothing was changed; try again later",
+                query.image.familiar()
+            ))),
+            Some(Err(MissingImage::NotFound(reason))) => Err(Denied::MissingImage(format!(
                 "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth",
                 query.image.familiar()
             ))),

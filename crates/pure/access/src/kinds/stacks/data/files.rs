@@ -240,7 +240,7 @@ fn check_added_data(
     });
     for part in added {
         let query = SurveyQuery { paths: [part.to_owned()].into() };
-        let Some(survey) = survey(request, volume, query, false)? else { continue };
+        let Some(survey) = survey(request, volume, query, true)? else { continue };
         if !survey.found.iter().any(|(path, found)| is_in(path, part) && (path != part || !found.is_folder())) {
             let (data, place) = (tree.shown(part), describe(request.view, volume));
             return Ok(Some(format!(

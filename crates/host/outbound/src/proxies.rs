@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use reqwest::Url;
-
-use super::endpoint::in_network;
 
 /// Proxy URLs of the daemon; empty if there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,23 +14,37 @@ pub struct Proxies {
     pub https: String,
     /// Hosts that are reached directly, separated by commas.
     pub no_proxy: String,
+    /// Proxy for the URLs whose scheme has none.
+    pub fallback: String,
 }
 
 impl Proxies {
-    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, or the same names in lower case.
+    /// Reads `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` and `ALL_PROXY`, or the same names in lower case.
     pub fn from_environment() -> Self {
         let read = |name: &str| {
             let value = |name: String| std::env::var(name).ok().filter(|value| !value.is_empty());
             value(name.to_owned()).or_else(|| value(name.to_ascii_lowercase())).unwrap_or_default()
         };
-        Self { http: read("HTTP_PROXY"), https: read("HTTPS_PROXY"), no_proxy: read("NO_PROXY") }
+        Self {
+            http: read("HTTP_PROXY"),
+            https: read("HTTPS_PROXY"),
+            no_proxy: read("NO_PROXY"),
+            fallback: read("ALL_PROXY"),
+        }
     }
 
-    pub(super) fn proxy_of(&self, url: &Url) -> Option<&str> {
-        let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
+    pub(crate) fn proxy_of(&self, url: &Url) -> Option<&str> {
+        self.unless_direct(if url.scheme() == "https" { &self.https } else { &self.http }, url)
+    }
+
+    pub(crate) fn fallback_of(&self, url: &Url) -> Option<&str> {
+        self.unless_direct(&self.fallback, url)
+    }
+
+    fn unless_direct<'a>(&self, proxy: &'a str, url: &Url) -> Option<&'a str> {
         let host = url.host_str()?.trim_matches(['[', ']']);
         let direct = is_direct(&self.no_proxy, host, url.port_or_known_default()?);
-        Some(proxy.as_str()).filter(|proxy| !proxy.is_empty() && !direct)
+        Some(proxy).filter(|proxy| !proxy.is_empty() && !direct)
     }
 }
 
@@ -52,10 +65,8 @@ fn is_direct(no_proxy: &str, host: &str, port: u16) -> bool {
 /// Matches `10.0.0.0/8`, `10.0.0.1`, `example.com` (with its subdomains), and `.example.com` or `*.example.com` (only
 /// subdomains). All except networks may have a port.
 fn covers(entry: &str, host: &str, address: Option<IpAddr>, port: u16) -> bool {
-    if let Some((network, prefix)) = entry.split_once('/')
-        && let (Ok(network), Ok(prefix)) = (network.parse(), prefix.parse())
-    {
-        return address.is_some_and(|address| in_network(address, network, prefix));
+    if let Ok(network) = entry.parse::<IpNet>() {
+        return address.is_some_and(|address| network.contains(&address));
     }
     let (name, wanted) = match entry.rsplit_once(':') {
         Some((name, number)) if !name.contains(':') || name.ends_with(']') => match number.parse::<u16>() {

@@ -1,0 +1,74 @@
+//! Lists the tags of a repository. Some have hundreds of thousands.
+
+use std::sync::Arc;
+
+use reqwest::Method;
+use skep_model::reference::Reference;
+
+use super::{Request, Session};
+use crate::registry::Settings;
+use crate::{ImageError, RegistryAuth, Result};
+
+/// Number of tags that a page should have. Without it, some registries send only 100.
+const PAGE_SIZE: usize = 1000;
+/// Limits of the list, whose pages could go on for ever. Only the tags that are kept count as bytes.
+const MAX_PAGES: usize = 5000;
+const MAX_KEPT_BYTES: usize = 8 * 1024 * 1024;
+
+#[derive(serde::Deserialize)]
+struct Page {
+    tags: Option<Vec<String>>,
+}
+
+impl Session {
+    /// Returns the tags that `is_wanted` accepts, from a mirror if one has the list, otherwise from the registry.
+    pub(crate) async fn find_tags(
+        settings: &Arc<Settings>,
+        reference: &Reference,
+        auth: Option<&RegistryAuth>,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<Vec<String>> {
+        for mirror in settings.mirrors(&reference.domain).await {
+            if let Ok(session) = Self::first(settings, vec![mirror], reference, None, "pull", None).await
+                && let Ok(tags) = session.tags(reference, is_wanted).await
+            {
+                return Ok(tags);
+            }
+        }
+        Self::open(settings, reference, auth, "pull").await?.tags(reference, is_wanted).await
+    }
+
+    async fn tags(&self, reference: &Reference, is_wanted: fn(&str) -> bool) -> Result<Vec<String>> {
+        let (mut tags, mut kept_bytes) = (Vec::new(), 0);
+        let mut url = self.url(&format!("tags/list?n={PAGE_SIZE}"));
+        for number in 0..MAX_PAGES {
+            let (headers, bytes) = match self.whole(&Request::new(Method::GET, url)).await? {
+                Ok(answer) => answer,
+                // The registry allows only smaller pages, so it may choose.
+                Err(refusal) if number == 0 && refusal.status == 400 => {
+                    url = self.url("tags/list");
+                    continue;
+                }
+                Err(refusal) => return Err(refusal.into_pull_error(&reference.familiar(), &reference.familiar_name())),
+            };
+            let page: Page = serde_json::from_slice(&bytes).map_err(|error| {
+                ImageError::Registry(format!("the registry's list of tags cannot be read: {error}"))
+            })?;
+            for tag in page.tags.into_iter().flatten().filter(|tag| is_wanted(tag)) {
+                kept_bytes += size_of::<String>() + tag.len();
+                tags.push(tag);
+            }
+            // `Link: </v2/name/tags/list?last=b&n=2>; rel="next"`
+            let link = headers.get("link").and_then(|link| link.to_str().ok()?.strip_prefix('<')?.split_once('>'));
+            match link.map(|(path, _)| self.absolute(path)).filter(|next| self.is_own(next)) {
+                Some(_) if kept_bytes > MAX_KEPT_BYTES => break,
+                Some(next) => url = next,
+                None => return Ok(tags),
+            }
+        }
+        Err(ImageError::Registry(format!(
+            "the list of tags of {} has more than {MAX_PAGES} pages or {MAX_KEPT_BYTES} bytes: pull single tags",
+            reference.familiar_name()
+        )))
+    }
+}

@@ -1,0 +1,84 @@
+//! Which failures of a request are temporary, and how long to wait before the next try.
+
+use std::time::{Duration, SystemTime};
+
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{RequestBuilder, Response};
+use skep_boxed::boxed;
+
+/// The usual number of tries. Their pauses add up to about four seconds.
+pub const ATTEMPTS: u32 = 5;
+pub const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// Longest pause that a server may ask for. After a longer one its refusal is the result.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// Whether a server that has answered with this status may do better later. Such an answer never means that a thing
+/// does not exist.
+pub fn is_temporary(status: u16) -> bool {
+    matches!(status, 408 | 429 | 500..)
+}
+
+/// Returns the pause that a server asks for, in seconds or by a date.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
+    text.parse().ok().map(|seconds: u32| Duration::from_secs(seconds.into())).or_else(until_date)
+}
+
+/// The tries that one request has left.
+pub struct Retries {
+    left: u32,
+    pause: Duration,
+}
+
+impl Retries {
+    pub fn new(attempts: u32) -> Self {
+        Self { left: attempts.saturating_sub(1), pause: FIRST_PAUSE }
+    }
+
+    /// Returns the pause before the next try, or `None` if this outcome is the result.
+    pub fn pause_after(&mut self, outcome: &reqwest::Result<Response>) -> Option<Duration> {
+        let asked = match outcome {
+            Ok(response) if is_temporary(response.status().as_u16()) => retry_after(response.headers()),
+            // A connection that has just failed will not work at once, and somebody may be waiting.
+            Err(error) if !error.is_connect() && !error.is_timeout() => None,
+            Ok(_) | Err(_) => return None,
+        };
+        self.left = self.left.checked_sub(1)?;
+        let usual = self.pause;
+        self.pause *= 2;
+        Some(asked.unwrap_or(usual)).filter(|pause| *pause <= MAX_RETRY_AFTER)
+    }
+}
+
+/// Sends a request that is safe to repeat, and repeats it after temporary failures.
+#[boxed]
+pub async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
+    let mut retries = Retries::new(ATTEMPTS);
+    // A body that is a stream can be sent only once.
+    while let Some(copy) = request.try_clone() {
+        let outcome = copy.send().await;
+        let Some(pause) = retries.pause_after(&outcome) else { return outcome };
+        tokio::time::sleep(pause).await;
+    }
+    request.send().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pauses(status: u16, retry_after: &str) -> Vec<u128> {
+        let response = || http::Response::builder().status(status).header(RETRY_AFTER, retry_after).body("").unwrap();
+        let mut retries = Retries::new(ATTEMPTS);
+        std::iter::from_fn(|| retries.pause_after(&Ok(response().into()))).map(|pause| pause.as_millis()).collect()
+    }
+
+    #[test]
+    fn only_temporary_refusals_are_repeated_and_the_server_may_choose_the_pause() {
+        assert_eq!(pauses(503, ""), [250, 500, 1000, 2000]);
+        assert_eq!(pauses(429, "3"), [3000; 4]);
+        assert!(pauses(429, "3600").is_empty());
+        assert!(pauses(404, "").is_empty());
+    }
+}
