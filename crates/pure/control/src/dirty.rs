@@ -92,6 +92,10 @@ impl Dirty {
         }
     }
 
+    pub(crate) fn has_service(&self, id: &ServiceId) -> bool {
+        self.everything || self.services.contains(id)
+    }
+
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

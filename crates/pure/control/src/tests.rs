@@ -28,7 +28,6 @@ mod fence;
 mod jobs;
 mod life;
 mod properties;
-mod speed;
 mod updates;
 
 #[derive(Default)]

@@ -317,7 +317,8 @@ impl View {
     }
 
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
-        self.services.get(self.service_names.get(&folded(name))?)
+        // Most names are in lower case already, and folding allocates.
+        self.services.get(self.service_names.get(name).or_else(|| self.service_names.get(&folded(name)))?)
     }
 
     /// Finds a service by its full id, else by name, else by an unambiguous prefix of the id.

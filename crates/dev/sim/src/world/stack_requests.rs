@@ -213,7 +213,13 @@ impl StackAction {
         let mut after = Store::from(view.clone());
         after.apply(view.index() + 1, view.term(), &batch).map_err(|refused| refused.to_string())?;
         let is_undisturbed = matches!(self, Self::Deploy { is_undisturbed: true, .. });
-        Ok((batch, Some(Promise { plan: preview(view, after.read(), STACK, Default::default(), now), is_undisturbed })))
+        Ok((
+            batch,
+            Some(Promise {
+                plan: preview(view, after.read(), STACK, Default::default(), now, &|| false),
+                is_undisturbed,
+            }),
+        ))
     }
 
     fn intent(&self, view: &View, number: u64) -> Result<Intent, String> {

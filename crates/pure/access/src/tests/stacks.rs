@@ -163,7 +163,8 @@ impl Swarm {
 
     fn enter(&mut self, phase: Phase) {
         let stored = self.view().get::<Stack>("shop").unwrap();
-        let rollout = Rollout { revision: stored.spec.wanted, phase, since: Timestamp::ZERO, begun: BTreeMap::new() };
+        let rollout =
+            Rollout { revision: stored.spec.wanted, phase, since: Timestamp::ZERO, begun: Default::default() };
         let mut status = stored.status.clone();
         status.rollout = Some(rollout);
         let stack = Resource::with_status("shop", stored.spec.clone(), status);

@@ -16,8 +16,16 @@ use self::fields::changes;
 use crate::stacks::{in_order, service_of};
 
 /// Returns what a deploy will do. `after` is `before` with the deploy's admitted batches, and `data` what their
-/// admission found. The caller fills in the basis and the warnings.
-pub fn preview(before: &View, after: &View, stack: &str, data: DataPlan, now: Timestamp) -> StackPlan {
+/// admission found. The caller fills in the basis and the warnings. Once `is_abandoned` says that nobody waits for
+/// the plan, the work ends, and the result is incomplete.
+pub fn preview(
+    before: &View,
+    after: &View,
+    stack: &str,
+    data: DataPlan,
+    now: Timestamp,
+    is_abandoned: &dyn Fn() -> bool,
+) -> StackPlan {
     let wanted_in = |view: &View| view.get::<Stack>(stack).map_or(0, |stored| stored.spec.wanted);
     let mut plan = StackPlan { stack: stack.to_owned(), data, ..StackPlan::default() };
     let Some(wanted) = after.revision(stack, wanted_in(after)).filter(|wanted| wanted.number != wanted_in(before))
@@ -32,7 +40,7 @@ pub fn preview(before: &View, after: &View, stack: &str, data: DataPlan, now: Ti
     let old_spec = |name: &str| service_of(before, stack, name).map(|service| &service.spec);
     plan.services = differences(after, &old_spec, &live, &wanted.content);
     note_overwritten(before, after, wanted, &mut plan.services);
-    let end = rehearsal::run(after, stack, now, &mut plan.services);
+    let end = rehearsal::run(after, stack, now, &mut plan.services, is_abandoned);
     plan.data.changes.extend(moves::sentences(before, &end));
     plan.data.moves = moves::volumes(before, &end);
     for import in &mut plan.data.imports {

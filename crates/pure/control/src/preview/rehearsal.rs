@@ -31,7 +31,13 @@ struct Rehearsal<'a> {
 }
 
 /// Returns the state at the end.
-pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [ServicePlan]) -> View {
+pub(super) fn run(
+    after: &View,
+    stack: &str,
+    now: Timestamp,
+    plans: &mut [ServicePlan],
+    is_abandoned: &dyn Fn() -> bool,
+) -> View {
     let own_tasks = after.tasks().filter(|task| is_of(stack, task));
     let changed = own_tasks.map(|task| task.id.clone()).collect();
     let store = Store::from(after.clone());
@@ -42,6 +48,9 @@ pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [Servic
     rehearsal.starts.clear();
     rehearsal.skip_fetching();
     for _ in 0..MAX_DECISIONS {
+        if is_abandoned() {
+            break;
+        }
         let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
         let decision = tick(rehearsal.store.read(), &rehearsal.dirty.take(), &mut ctx);
         let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
@@ -96,7 +105,7 @@ impl Rehearsal<'_> {
         let view = self.store.view();
         let Some(stack) = view.get::<Stack>(self.stack) else { return };
         let mut status = stack.status.clone();
-        let (revision, begun) = (stack.spec.wanted, BTreeMap::new());
+        let (revision, begun) = (stack.spec.wanted, Default::default());
         status.rollout = Some(Rollout { revision, phase: Phase::Applying, since: self.now, begun });
         self.apply(vec![view.put(stack.with_status(status))]);
     }

@@ -1,7 +1,6 @@
 //! Writes the services of a revision, each once its gates are open, and removes the others at the end.
 
-use std::collections::BTreeMap;
-
+use skep_model::service::Service;
 use skep_model::stack::{Condition, Content, Failure, Outcome, Revision, Rollout, StackService};
 use skep_store::{Change, View};
 
@@ -10,45 +9,51 @@ use super::health::{Health, Watch};
 use super::lookup::{in_order, service_of};
 use super::write::converge;
 use crate::ctx::IdSource;
+use crate::dirty::Dirty;
 use crate::plan::Plan;
 
-/// The health of the services that have their spec of the revision, and whose gates have opened.
-pub(super) type Written<'a> = BTreeMap<&'a str, Health>;
-
+/// Judges only the services that `dirty` marks, so that a long chain of them does not cost its length at every step.
 pub(super) fn step(
     plan: &mut Plan,
     view: &View,
+    dirty: &Dirty,
     wanted: &Revision,
     rollout: &mut Rollout,
     ids: &mut dyn IdSource,
 ) -> Next {
     let (stack, content, now) = (wanted.stack.as_str(), &wanted.content, plan.now());
     let good = view.last_good(stack);
-    let mut written = Written::new();
+    let as_wanted = |name: &str| service_of(view, stack, name).filter(|it| it.spec == content.services[name].spec);
+    let is_migration = |service: &Service| service.spec.mode.is_job() && content.is_migration(&service.spec.name);
     let mut due = Vec::new();
-    let mut is_done = true;
+    let mut is_any_waiting = false;
     for name in in_order(content) {
         let entry = &content.services[name];
-        if !rollout.begun.contains_key(name) && closed_gates(content, entry, &written).next().is_some() {
-            is_done = false;
+        let begun = rollout.begun.get(name).copied();
+        let health_of = |other: &str| Some(Health::of(view, rollout.begun.get(other).and_then(|_| as_wanted(other))?));
+        if begun.is_none() && closed_gates(content, entry, health_of).next().is_some() {
+            is_any_waiting = true;
             continue;
         }
-        let since = *rollout.begun.entry(name.to_owned()).or_insert(now);
-        let Some(service) = service_of(view, stack, name).filter(|service| service.spec == entry.spec) else {
+        if begun.is_none() {
+            rollout.begun.insert(name.to_owned(), now);
+        }
+        let Some(service) = as_wanted(name) else {
             due.push(&entry.spec);
             continue;
         };
-        let health = Health::of(view, service);
-        let is_migration = service.spec.mode.is_job() && content.is_migration(name);
+        if begun.is_some() && !dirty.has_service(&service.id) {
+            continue;
+        }
+        let (since, health) = (begun.unwrap_or(now), Health::of(view, service));
         let is_lenient = good.is_none_or(|good| !good.content.services.contains_key(name));
-        if let Some(failure) = (Watch { since, is_migration, is_lenient }).failure(view, service, &health, now) {
+        let watch = Watch { since, is_migration: is_migration(service), is_lenient };
+        if let Some(failure) = watch.failure(view, service, &health, now) {
             return Next::Fail(failure);
         }
         if let Some(deadline) = health.deadline(service, since) {
             plan.wake(deadline);
         }
-        is_done &= if is_migration { health.meets(Condition::Completed) } else { health.has_lasted(plan, service) };
-        written.insert(name, health);
     }
     // Nothing is written before all written services are judged, so that a failure stops the deploy at once.
     for spec in &due {
@@ -57,7 +62,14 @@ pub(super) fn step(
             return Next::Fail(Failure { reason: format!("{service} was refused: {refused}"), service, task: None });
         }
     }
-    if !is_done || !due.is_empty() {
+    if is_any_waiting || !due.is_empty() {
+        return Next::Wait;
+    }
+    let is_done = |service: &Service, plan: &mut Plan| {
+        let health = Health::of(view, service);
+        if is_migration(service) { health.meets(Condition::Completed) } else { health.has_lasted(plan, service) }
+    };
+    if !content.services.keys().filter_map(|name| as_wanted(name)).all(|service| is_done(service, plan)) {
         return Next::Wait;
     }
     let mut next = Next::End(Outcome::Deployed);
@@ -68,13 +80,14 @@ pub(super) fn step(
     next
 }
 
-/// Returns the names of the services that this one still waits for.
+/// Returns the names of the services that this one still waits for. `health_of` knows those that have their spec of the
+/// revision, and whose own gates have opened.
 pub(super) fn closed_gates<'a>(
     content: &'a Content,
     entry: &'a StackService,
-    written: &'a Written<'_>,
+    health_of: impl Fn(&str) -> Option<Health>,
 ) -> impl Iterator<Item = &'a String> {
     let gates = entry.gates.iter().filter(|gate| content.services.contains_key(&gate.service));
-    let closed = gates.filter(|gate| !written.get(&*gate.service).is_some_and(|health| health.meets(gate.condition)));
+    let closed = gates.filter(move |gate| !health_of(&gate.service).is_some_and(|health| health.meets(gate.condition)));
     closed.map(|gate| &gate.service)
 }

@@ -1,6 +1,5 @@
 //! Finds a stack's services and migrations in a View, and their order.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
@@ -15,8 +14,7 @@ fn stack_of(service: &Service) -> Option<&str> {
 
 /// Returns the stack's service of this full name.
 pub(crate) fn service_of<'a>(view: &'a View, stack: &str, name: &str) -> Option<&'a Arc<Service>> {
-    let found = view.find_service(name).ok()?;
-    (found.spec.name == name && stack_of(found) == Some(stack)).then_some(found)
+    view.service_named(name).filter(|found| found.spec.name == name && stack_of(found) == Some(stack))
 }
 
 /// Whether a deploy of the service's stack is under way. The deploy then decides about a rollback, not the service.
@@ -56,19 +54,34 @@ pub(super) fn is_migrating(view: &View, service: &Service) -> bool {
     is_migration(view, service) && view.tasks_of_service(&service.id).any(may_run)
 }
 
-/// Returns the names of the services, each after those that it waits for.
+/// Returns the names of the services, each after those that it waits for: level by level, and by name within a level.
 pub(crate) fn in_order(content: &Content) -> Vec<&str> {
-    let mut ordered = Vec::new();
-    let mut left = BTreeSet::from_iter(content.services.keys().map(String::as_str));
-    while !left.is_empty() {
-        let is_free = |name: &&str| content.services[*name].gates.iter().all(|gate| !left.contains(&*gate.service));
-        let mut level = Vec::from_iter(left.iter().copied().filter(is_free));
-        // The loader refuses cycles. This only keeps the loop finite.
-        if level.is_empty() {
-            level.extend(left.iter());
+    let names = Vec::from_iter(content.services.keys().map(String::as_str));
+    // Pairs of positions in `names`: a service, and one that waits for it.
+    let mut gates = Vec::new();
+    let mut closed_gates = vec![0_usize; names.len()];
+    for (waiter, entry) in content.services.values().enumerate() {
+        for awaited in entry.gates.iter().filter_map(|gate| names.binary_search(&gate.service.as_str()).ok()) {
+            gates.push((awaited, waiter));
+            closed_gates[waiter] += 1;
         }
-        left.retain(|name| level.binary_search(name).is_err());
-        ordered.extend(level);
     }
-    ordered
+    gates.sort_unstable();
+    let mut ordered = Vec::from_iter((0..names.len()).filter(|position| closed_gates[*position] == 0));
+    let mut level = 0..ordered.len();
+    while !level.is_empty() {
+        for index in level.clone() {
+            let done = ordered[index];
+            let from = &gates[gates.partition_point(|(awaited, _)| *awaited < done)..];
+            for (_, waiter) in from.iter().take_while(|(awaited, _)| *awaited == done) {
+                closed_gates[*waiter] -= 1;
+                ordered.extend((closed_gates[*waiter] == 0).then_some(*waiter));
+            }
+        }
+        level = level.end..ordered.len();
+        ordered[level.clone()].sort_unstable();
+    }
+    // The loader refuses cycles. This only keeps the list whole.
+    ordered.extend((0..names.len()).filter(|position| closed_gates[*position] > 0));
+    ordered.into_iter().map(|position| names[position]).collect()
 }

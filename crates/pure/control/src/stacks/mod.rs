@@ -51,7 +51,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     for stack in view.all::<Stack>() {
         let part = || Part::Stack(stack.name.to_owned());
         if stack.spec.is_busy(stack.status) {
-            plan.part(part(), |plan| advance(plan, &view, &stack, ids));
+            plan.part(part(), |plan| advance(plan, &view, dirty, &stack, ids));
         } else if may_have_leftovers {
             plan.part(part(), |plan| leftovers::remove(plan, &view, &stack));
         }
@@ -61,7 +61,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     }
 }
 
-fn advance(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>, ids: &mut dyn IdSource) {
+fn advance(plan: &mut Plan, view: &View, dirty: &Dirty, stack: &Stored<'_, Stack>, ids: &mut dyn IdSource) {
     let mut status = stack.status.clone();
     let is_interrupted = stack.spec.is_edited || stack.spec.is_removed;
     let is_current = status.rollout.as_ref().is_some_and(|rollout| rollout.revision == stack.spec.wanted);
@@ -75,7 +75,7 @@ fn advance(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>, ids: &mut dy
             }
             // The stack's change comes first in the log, and guards the changes of the services.
             let place = plan.reserve();
-            step(plan, view, wanted, &mut status, ids);
+            step(plan, view, dirty, wanted, &mut status, ids);
             plan.fill(place, view.put(stack.with_status(status)));
             return;
         }
@@ -105,17 +105,24 @@ fn end_up_to(
     }
 }
 
-fn step(plan: &mut Plan, view: &View, wanted: &Revision, status: &mut StackStatus, ids: &mut dyn IdSource) {
+fn step(
+    plan: &mut Plan,
+    view: &View,
+    dirty: &Dirty,
+    wanted: &Revision,
+    status: &mut StackStatus,
+    ids: &mut dyn IdSource,
+) {
     let Some(rollout) = &mut status.rollout else { return };
     let next = match rollout.phase.clone() {
         Phase::Fetching => match fetch(plan, view, wanted, rollout.since) {
             Some(next) => next,
             None => {
                 *rollout = enter(wanted.number, Phase::Applying, plan.now());
-                apply::step(plan, view, wanted, rollout, ids)
+                apply::step(plan, view, dirty, wanted, rollout, ids)
             }
         },
-        Phase::Applying => apply::step(plan, view, wanted, rollout, ids),
+        Phase::Applying => apply::step(plan, view, dirty, wanted, rollout, ids),
         Phase::TakingBack { to, failure } => take_back::step(plan, view, wanted, to, &failure, rollout, ids),
     };
     let outcome = match next {

@@ -1,11 +1,13 @@
 //! The progress of each service of a stack, for people who watch a deploy.
 
+use std::collections::BTreeMap;
+
 use skep_model::Timestamp;
 use skep_model::service::Mode;
 use skep_model::stack::{Condition, Outcome, Phase, Revision, Stack, StackService};
 use skep_store::View;
 
-use super::apply::{Written, closed_gates};
+use super::apply::closed_gates;
 use super::health::Health;
 use super::lookup::{in_order, service_of};
 use crate::census::monitor;
@@ -67,14 +69,15 @@ pub fn progress(view: &View, stack: &str, now: Timestamp) -> Vec<ServiceProgress
 
 /// With `keeps_jobs`, no job will be written, so each counts as it is.
 fn of_revision(view: &View, goal: &Revision, now: Timestamp, keeps_jobs: bool) -> Vec<ServiceProgress> {
-    let mut written = Written::new();
+    let mut written = BTreeMap::<&str, Health>::new();
     let mut rows = Vec::new();
     for name in in_order(&goal.content) {
         let entry = &goal.content.services[name];
         let is_kept = keeps_jobs && entry.spec.mode.is_job();
         let service = service_of(view, &goal.stack, name).filter(|live| is_kept || live.spec == entry.spec);
         let Some(service) = service else {
-            let step = Step::Waiting(closed_gates(&goal.content, entry, &written).cloned().collect());
+            let step =
+                Step::Waiting(closed_gates(&goal.content, entry, |name| written.get(name).copied()).cloned().collect());
             rows.push(ServiceProgress { name: name.to_owned(), step, ready: 0, wanted: wanted_at_first(entry) });
             continue;
         };

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::mounts::{self, HomedMount};
+use skep_model::volume::mounts::HomedMount;
 use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
 use skep_store::{SlotKey, View};
 
 use super::holders::{candidates, holders};
 use super::record::{Record, is_homeless_somewhere, report};
+use super::task_mounts::TaskMounts;
 use super::uses::{Use, Uses};
 use super::{claims, search};
 use crate::ctx::IdSource;
@@ -32,6 +33,7 @@ pub(crate) fn register(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     }
     // The searches depend on the new records.
     let view = plan.view().clone();
+    let uses = Uses::of(&view);
     for volume in uses.names().filter_map(|name| view.get::<Volume>(name)) {
         if volume.status.home == Home::Unused
             && let Some((node, origin)) = existing_data(&view, &uses, volume.name)
@@ -68,8 +70,7 @@ fn existing_data(view: &View, uses: &Uses, name: &str) -> Option<(NodeId, Origin
 
 /// The mounts of the volume in slots that have a task.
 fn mounts_of<'a>(uses: &'a Uses, name: &'a str) -> impl Iterator<Item = &'a HomedMount> {
-    let mounts = uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| &used.mounts);
-    mounts.filter(move |mount| mount.name == name)
+    uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(move |used| used.mounts_of(name))
 }
 
 /// Whether a volume that needs no home by its mounts gets one, because a user has filled it on a single node.
@@ -108,8 +109,7 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
     }
     let mut status = VolumeStatus::default();
     // The volume is in use already after an upgrade, and when a service is scaled down to one replica.
-    let bound =
-        uses.of_volume(name).filter(|used| used.mounts.iter().any(|mount| mount.name == name && !mount.is_common));
+    let bound = uses.of_volume(name).filter(|used| used.mounts_of(name).iter().any(|mount| !mount.is_common));
     let in_use_on: BTreeSet<&NodeId> = bound.filter_map(|used| last_used_on(view, used, name)).collect();
     match Vec::from_iter(in_use_on)[..] {
         [] => {}
@@ -124,7 +124,7 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
 
 /// The node of the slot's task that has the volume: the one that runs, otherwise the last that ran or may be running.
 fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId> {
-    let mounts_it = |task: &Task| mounts::of_task(&used.service, task).iter().any(|mount| mount.name == name);
+    let mounts_it = |task: &Task| TaskMounts::of(view, &used.service, task).names(name);
     let may_run = |task: &Task| task.is_live() && task.status.state >= TaskState::Assigned;
     let slot = SlotKey::Slot(used.slot?);
     let tasks = view.tasks_of_slot(&used.service.id, &slot);
@@ -139,9 +139,13 @@ fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId
 
 /// The nodes whose files under the volume's name may be its data. If its services cannot run there, it moves.
 pub(super) fn filled_copies(view: &View, uses: &Uses, name: &str) -> Vec<NodeId> {
+    let holders = holders(view, name);
+    if holders.is_empty() {
+        return Vec::new();
+    }
     let fits = uses.group(view, name).fits();
     let users = Vec::from_iter(uses.of_volume(name).map(|used| &used.service.id));
-    let found = candidates(view, name, holders(view, name), &fits, &users).into_keys();
+    let found = candidates(view, name, holders, &fits, &users).into_keys();
     found
         .filter(|node| view.node(node).is_some_and(|node| fits(node)) || !is_barred_on(view, uses, node, name))
         .collect()

@@ -29,7 +29,7 @@ pub fn preview_drain(view: &View, node: &NodeId) -> Vec<Drained> {
     let mut destinations = Destinations::new(view);
     let mut drained = Vec::new();
     for group in uses.groups(view) {
-        let volumes = records.with_home(&group.names);
+        let volumes = records.with_home(&*group.names);
         let here: Vec<_> = volumes.iter().filter(|volume| volume.status.home.node() == Some(node)).collect();
         let to = match here.iter().find_map(|volume| volume.status.moving.as_ref()) {
             _ if here.is_empty() => continue,

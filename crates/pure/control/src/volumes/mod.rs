@@ -31,6 +31,7 @@ mod replicas;
 mod search;
 mod standby;
 mod successors;
+mod task_mounts;
 #[cfg(test)]
 pub(crate) mod tests;
 mod uses;

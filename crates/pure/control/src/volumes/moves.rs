@@ -32,7 +32,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
     let mut resting = Vec::new();
     // Moves that are under way come first, because they have taken their room on the target.
     for group in uses.groups(&view) {
-        let mut volumes = records.with_home(&group.names);
+        let mut volumes = records.with_home(&*group.names);
         progress::advance(plan, uses, records, &group, &mut volumes);
         match volumes.iter().find_map(|volume| volume.status.moving.as_ref()) {
             Some(moving) => destinations.take(&group.slots(), &moving.to),
@@ -41,7 +41,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
         records.replace(volumes);
     }
     for group in resting {
-        let mut volumes = records.with_home(&group.names);
+        let mut volumes = records.with_home(&*group.names);
         let is_requested = volumes.iter().any(|volume| volume.spec.move_to.is_some());
         let retry_at = volumes.iter().filter_map(|volume| volume.status.failure.as_ref()?.retry_at).max();
         match (choose(&view, &group, &volumes, &mut destinations), retry_at) {

@@ -28,7 +28,7 @@ pub(crate) fn home_notes(view: &View) -> Arc<HomeNotes> {
 fn note(view: &View, volume: &Stored<'_, Volume>) -> Option<Arc<HomeNote>> {
     let node = volume.status.home.node()?;
     let uses = Uses::of(view);
-    let writes = |used: &Use| used.mounts.iter().any(|mount| mount.name == volume.name && mount.is_written);
+    let writes = |used: &Use| used.mounts_of(volume.name).iter().any(|mount| mount.is_written);
     let writing = uses.of_volume(volume.name).filter(|used| used.slot.is_some() && writes(used));
     let services = BTreeMap::from_iter(writing.map(|used| (&used.service.id, &used.service.spec)));
     Some(Arc::new(HomeNote {

@@ -23,7 +23,7 @@ pub(super) struct StandbyWish {
 /// The policy of each mount that writes to the volume. The store has no service with an invalid label.
 fn of_writers<'a>(uses: &'a Uses, name: &'a str) -> impl Iterator<Item = (&'a Service, Policy)> {
     uses.of_volume(name).flat_map(move |used| {
-        let written = used.mounts.iter().filter(move |mount| mount.name == name && mount.is_written);
+        let written = used.mounts_of(name).iter().filter(|mount| mount.is_written);
         written.filter_map(|mount| Some((&*used.service, Policy::of(&mount.labels, &used.service.spec.labels).ok()?)))
     })
 }

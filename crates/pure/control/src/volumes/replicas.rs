@@ -14,6 +14,7 @@ use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL, has_several_s
 use skep_store::View;
 
 use super::record::{report, reports};
+use super::task_mounts::TaskMounts;
 use crate::fit::last_node;
 
 /// Whether the node has a volume of this name that is no copy of the recorded one.
@@ -23,12 +24,12 @@ fn has_own_copy(view: &View, node: &NodeId, name: &str) -> bool {
         && report(view, node).is_none_or(|report| report.volumes.get(name).is_some_and(|copy| copy.marker.is_none()))
 }
 
-fn was_given(service: &Service, task: &Task, name: &str) -> bool {
-    task.node_id.is_some() && names_it(service, task, name)
+fn was_given(view: &View, service: &Service, task: &Task, name: &str) -> bool {
+    task.node_id.is_some() && names_it(view, service, task, name)
 }
 
-fn names_it(service: &Service, task: &Task, name: &str) -> bool {
-    mounts::of_task(service, task).iter().any(|mount| mount.name == name)
+fn names_it(view: &View, service: &Service, task: &Task, name: &str) -> bool {
+    TaskMounts::of(view, service, task).names(name)
 }
 
 /// Whether the replicas write to copies of their own already, as they did before release 0.3.0. They keep them.
@@ -39,7 +40,7 @@ pub(super) fn write_apart(view: &View, service: &Service, mount: &HomedMount) ->
     let nodes = reports(view).map(|(node, _)| node).filter(|node| has_own_copy(view, node, &mount.name));
     let tasks = nodes.flat_map(|node| view.tasks_of_node(node));
     let mut own = tasks.filter(|task| task.service_id == service.id && task.desired_state != TaskState::Remove);
-    own.any(|task| was_given(service, task, &mount.name) && last_node(view, task) == task.node_id)
+    own.any(|task| was_given(view, service, task, &mount.name) && last_node(view, task) == task.node_id)
 }
 
 /// Whether a task does not follow the volume's home. A reader that has its node's own copy keeps it until it ends.
@@ -52,19 +53,21 @@ pub(super) fn is_exempt(view: &View, service: &Service, task: &Task, mount: &Hom
 /// its tasks run at once.
 pub(super) fn writing_replica(view: &View, task: &Task, name: &str) -> Option<String> {
     let service = view.service(&task.service_id).filter(|service| !service.spec.mode.is_job())?;
-    mounts::of_task(service, task).iter().find(|mount| mount.name == name && mount.is_common && mount.is_written)?;
+    if !TaskMounts::of(view, service, task).writes_in_common(name) {
+        return None;
+    }
     let tasks = || view.tasks_of_service(&service.id);
     let counts = |other: &Task| other.desired_state != TaskState::Remove || other.may_be_running();
     let home = view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
     let is_on_home = |other: &Task| home.is_none() || other.node_id.as_ref() == home;
-    let writers = tasks().filter(|other| counts(other) && is_on_home(other) && was_given(service, other, name));
+    let writers = tasks().filter(|other| counts(other) && is_on_home(other) && was_given(view, service, other, name));
     let writers = Vec::from_iter(writers);
     let slots = BTreeSet::from_iter(writers.iter().map(|writer| writer.slot));
     // Several slots on the home share the files already.
     if slots.contains(&task.slot) || slots.len() > 1 || (slots.is_empty() && begin_together(view, service, name)) {
         return None;
     }
-    let is_ahead = |other: &Task| other.is_live() && other.slot < task.slot && names_it(service, other, name);
+    let is_ahead = |other: &Task| other.is_live() && other.slot < task.slot && names_it(view, service, other, name);
     let writer = writers.first().copied().or_else(|| tasks().find(|other| is_ahead(other)))?;
     Some(format!(
         "{} writes to the volume {name}; set the label {REPLICAS_LABEL}=together if the replicas may share its files, \

@@ -30,7 +30,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
     let (view, now) = (plan.view().clone(), plan.now());
     let mut destinations = Destinations::new(&view);
     for group in uses.groups(&view) {
-        let mut volumes = records.with_home(&group.names);
+        let mut volumes = records.with_home(&*group.names);
         for volume in &mut volumes {
             volume.status.failover.take_if(|failover| failover.at.plus(FAILOVER_SHOWN) <= now);
             volume.status.lacks_standby = None;

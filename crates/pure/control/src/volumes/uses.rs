@@ -1,7 +1,8 @@
 //! Finds the services that use each volume, and the groups of volumes that must be on one node because of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use skep_model::node::{Availability, Node};
 use skep_model::resource::Stored;
@@ -10,7 +11,7 @@ use skep_model::service::Service;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
 use skep_model::volume::{Home, Volume};
-use skep_model::{NodeId, STACK_LABEL, ServiceId};
+use skep_model::{NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_store::{SlotKey, View};
 
 use super::record::report;
@@ -30,9 +31,18 @@ pub(super) struct Use {
     pub(super) service: Arc<Service>,
     /// `None` if the service has no tasks.
     pub(super) slot: Option<u64>,
+    /// Sorted by name.
     pub(super) mounts: Vec<HomedMount>,
     /// The template of its Kubernetes pod, while that waits for a node.
     pub(super) waiting_pod: Option<Arc<TaskSpec>>,
+}
+
+impl Use {
+    /// The slot's mounts of one volume.
+    pub(super) fn mounts_of(&self, name: &str) -> &[HomedMount] {
+        let from = &self.mounts[self.mounts.partition_point(|mount| mount.name.as_str() < name)..];
+        &from[..from.partition_point(|mount| mount.name == name)]
+    }
 }
 
 #[derive(Default)]
@@ -40,11 +50,21 @@ pub(super) struct Uses {
     all: Vec<Use>,
     /// Positions in `all`, by the volume's name.
     by_name: BTreeMap<String, Vec<usize>>,
+    /// Positions in `all`, by service.
+    by_service: BTreeMap<ServiceId, Range<usize>>,
+    /// The group of each volume whose tasks follow its home.
+    groups: BTreeMap<String, Arc<Members>>,
+}
+
+/// The volumes of a group, and the positions in [`Uses::all`] of the slots that decide where it can be.
+struct Members {
+    names: Arc<BTreeSet<String>>,
+    positions: Vec<usize>,
 }
 
 /// Volumes that must be on one node, because slots mount several of them.
 pub(super) struct Group<'a> {
-    pub(super) names: BTreeSet<String>,
+    pub(super) names: Arc<BTreeSet<String>>,
     /// The slots that decide where the group can be. Services without tasks count only if there are no others.
     pub(super) uses: Vec<&'a Use>,
 }
@@ -57,6 +77,7 @@ impl Uses {
     fn compute(view: &View) -> Self {
         let mut uses = Self::default();
         for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
+            let first = uses.all.len();
             for slot in slots(view, service) {
                 let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, slot.unwrap_or(1)));
                 let waiting = waiting_pod(view, service, slot);
@@ -67,14 +88,23 @@ impl Uses {
                     mounts.extend(earlier.into_iter().filter(|mount| home(&mount.name).is_none()));
                 }
                 mounts.retain(|mount| !is_barred(view, mount) && !replicas::write_apart(view, service, mount));
-                for mount in &mounts {
-                    uses.by_name.entry(mount.name.clone()).or_default().push(uses.all.len());
+                mounts.sort_by(|a, b| a.name.cmp(&b.name));
+                for of_one_volume in mounts.chunk_by(|a, b| a.name == b.name) {
+                    uses.by_name.entry(of_one_volume[0].name.clone()).or_default().push(uses.all.len());
                 }
                 let waiting_pod = waiting.map(|task| task.spec.clone());
                 uses.all.push(Use { service: service.clone(), slot, mounts, waiting_pod });
             }
+            uses.by_service.insert(service.id.clone(), first..uses.all.len());
         }
-        uses
+        let mut groups = BTreeMap::new();
+        for name in uses.by_name.keys() {
+            if !groups.contains_key(name) && homed_volume(view, name).is_some() {
+                let members = Arc::new(uses.members(view, name));
+                groups.extend(members.names.iter().map(|name| (name.clone(), members.clone())));
+            }
+        }
+        Self { groups, ..uses }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
@@ -86,30 +116,40 @@ impl Uses {
     }
 
     pub(super) fn of_service<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a Use> {
-        self.all.iter().filter(move |used| used.service.id == *service)
+        self.all[self.by_service.get(service).cloned().unwrap_or_default()].iter()
     }
 
     /// The group of one volume.
     pub(super) fn group(&self, view: &View, name: &str) -> Group<'_> {
+        let members = self.groups.get(name).cloned().unwrap_or_else(|| Arc::new(self.members(view, name)));
+        let uses = members.positions.iter().map(|position| &self.all[*position]).collect();
+        Group { names: members.names.clone(), uses }
+    }
+
+    /// Finds a volume's group. It visits each slot once.
+    fn members(&self, view: &View, name: &str) -> Members {
         let mut names = BTreeSet::from([name.to_owned()]);
-        let mut positions = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         let mut unvisited = vec![name];
         while let Some(name) = unvisited.pop() {
             for position in self.by_name.get(name).into_iter().flatten() {
-                positions.insert(*position);
                 let used = &self.all[*position];
-                for mount in used.mounts.iter().filter(|_| self.joins_its_volumes(used)) {
+                if !visited.insert(*position) || !self.joins_its_volumes(used) {
+                    continue;
+                }
+                for mount in &used.mounts {
                     if homed_volume(view, &mount.name).is_some() && names.insert(mount.name.clone()) {
                         unvisited.push(&mount.name);
                     }
                 }
             }
         }
-        let mut uses: Vec<&Use> = positions.into_iter().map(|position| &self.all[position]).collect();
-        if uses.iter().any(|used| used.slot.is_some()) {
-            uses.retain(|used| used.slot.is_some());
+        let mut positions = Vec::from_iter(visited);
+        let has_task = |position: &usize| self.all[*position].slot.is_some();
+        if positions.iter().any(has_task) {
+            positions.retain(has_task);
         }
-        Group { names, uses }
+        Members { names: Arc::new(names), positions }
     }
 
     /// A service without tasks keeps its volumes together only if no task has any of them. Otherwise it would tie
@@ -214,10 +254,28 @@ pub(crate) fn follows_volume(view: &View, task: &Task, name: &str) -> bool {
     volumes_of(view, task).iter().any(|volume| volume.name == name)
 }
 
+/// A node's tasks that follow a volume, by the volume's name.
+type TasksByVolume = BTreeMap<String, Vec<TaskId>>;
+
+/// Filled for each node when it is first asked for.
+#[derive(Default)]
+struct Followers(Mutex<BTreeMap<NodeId, TasksByVolume>>);
+
 /// The node's tasks that mount the volume, also those that have ended.
 pub(super) fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
-    let tasks = view.tasks_of_node(node).map(|task| &**task);
-    tasks.filter(move |task| follows_volume(view, task, name))
+    let find = || {
+        let mut found = TasksByVolume::new();
+        for task in view.tasks_of_node(node) {
+            for volume in volumes_of(view, task) {
+                found.entry(volume.name.to_owned()).or_default().push(task.id.clone());
+            }
+        }
+        found
+    };
+    let followers = view.derived(|_| Followers::default());
+    let mut by_node = followers.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let ids = by_node.entry(node.clone()).or_insert_with(find).get(name).cloned().unwrap_or_default();
+    ids.into_iter().filter_map(|id| view.task(&id).map(|task| &**task))
 }
 
 /// The slots that mount each volume, by the volume's name.

@@ -1,9 +1,8 @@
 //! The progress of a deploy, and how it ended.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
+use crate::shared_map::{self, SharedMap};
 use crate::{TaskId, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +12,8 @@ pub struct Rollout {
     /// Start of the phase.
     pub since: Timestamp,
     /// Times at which the services were first due in this phase, by name: their gates were open.
-    pub begun: BTreeMap<String, Timestamp>,
+    #[serde(with = "shared_map")]
+    pub begun: SharedMap<String, Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -80,7 +80,7 @@ impl Swarm {
         };
         self.put(Resource::new(&Revision::key("shop", number), revision));
         let mut ended = self.view().get::<Stack>("shop").map(|stack| stack.status.ended.clone()).unwrap_or_default();
-        let rollout = Rollout { revision: number, phase: Phase::Applying, since: NOW, begun: BTreeMap::new() };
+        let rollout = Rollout { revision: number, phase: Phase::Applying, since: NOW, begun: Default::default() };
         let rollout = outcome.is_none().then_some(rollout);
         ended.extend(outcome.map(|outcome| (number, Ended { at: NOW, outcome })));
         let stack = Stack { wanted: number, is_edited: false, is_removed: false };

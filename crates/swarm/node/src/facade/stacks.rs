@@ -15,6 +15,7 @@ use skep_model::shipped::fits_a_config;
 use skep_model::stack::plan::StackPlan;
 use skep_model::stack::wish::{ArchiveWish, StackWish};
 use skep_store::{Batch, Format, Store};
+use tokio_util::sync::CancellationToken;
 
 use super::{Node, node_error, registry_auth};
 use crate::boxed;
@@ -144,7 +145,12 @@ impl Node {
         };
         let basis = stack_basis(&before, stack);
         let stack = stack.to_owned();
-        let preview = move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now());
+        // The request is dropped when its client leaves, which does not stop a blocking thread.
+        let abandoned = CancellationToken::new();
+        let _on_drop = abandoned.clone().drop_guard();
+        let is_abandoned = move || abandoned.is_cancelled();
+        let preview =
+            move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now(), &is_abandoned);
         let plan = tokio::task::spawn_blocking(preview).await;
         let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
         plan.data.check().map_err(NodeError::BadRequest)?;

@@ -62,7 +62,7 @@ fn choose_nodes(
             return Err(format!("a host has a volume {name} that can have no home; restore under another name"));
         }
         let group = scene.uses.group(view, name);
-        let of_group = || [name].into_iter().chain(&group.names);
+        let of_group = || [name].into_iter().chain(&*group.names);
         let companions = of_group().chain(&restoration.snapshot.details.companions);
         let of_companion = companions.filter_map(|other| chosen.get(other)).next();
         let mut homes =

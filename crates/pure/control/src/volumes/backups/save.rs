@@ -21,8 +21,8 @@ fn paused_companions(scene: &Scene<'_>, name: &str) -> Vec<String> {
         let has_home = scene.records.get(name).is_some_and(|volume| volume.home().is_some());
         has_home && matches!(method(scene, name), Method::Paused { .. })
     };
-    let group = if is_paused(name) { scene.uses.group(scene.view, name).names } else { BTreeSet::new() };
-    group.into_iter().filter(|other| other != name && is_paused(other)).collect()
+    let group = if is_paused(name) { scene.uses.group(scene.view, name).names } else { Default::default() };
+    group.iter().cloned().filter(|other| other != name && is_paused(other)).collect()
 }
 
 fn method(scene: &Scene<'_>, name: &str) -> Method {

@@ -47,7 +47,9 @@ fn circle(scene: &Scene<'_>, name: &str) -> Circle {
     let Some(volume) = scene.records.get(name) else { return Circle::SwarmState };
     match stack_of(scene.uses, volume) {
         Some(stack) => Circle::Stack(stack),
-        None => Circle::Group(scene.uses.group(scene.view, name).names.pop_first().unwrap_or_else(|| name.to_owned())),
+        None => {
+            Circle::Group(scene.uses.group(scene.view, name).names.first().cloned().unwrap_or_else(|| name.to_owned()))
+        }
     }
 }
 

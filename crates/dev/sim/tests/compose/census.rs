@@ -1,0 +1,162 @@
+//! In a swarm at rest, the plan, the deploy, the lists, `explain` and kubectl agree on a service's tasks and health.
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use skep_control::census::Census;
+use skep_control::stacks::{is_healthy, progress};
+use skep_control::{explain_tasks, membership};
+use skep_kube::Scope;
+use skep_kubeapi::catalog::by_plural;
+use skep_model::assignment::TaskReport;
+use skep_model::node::Availability;
+use skep_model::overview::{Tone, each};
+use skep_model::service::Service;
+use skep_model::stack::Outcome;
+use skep_model::task::{TaskState, TaskStatus};
+use skep_monitor::Metrics;
+use skep_monitor::overview::{Listed, listing};
+use skep_store::{Change, View};
+
+use crate::swarm::{STACK, Swarm, address, node_id};
+
+const NODES: u8 = 4;
+
+/// What happens to a worker.
+#[derive(Clone, Copy, Debug)]
+enum Fate {
+    Stays,
+    IsPaused,
+    IsDrained,
+    Dies,
+}
+
+fn fates() -> impl Strategy<Value = Vec<Fate>> {
+    let fate = prop::sample::select(&[Fate::Stays, Fate::Stays, Fate::IsPaused, Fate::IsDrained, Fate::Dies][..]);
+    prop::collection::vec(fate, usize::from(NODES - 1))
+}
+
+/// A service in Compose's form. The first node always fits it.
+fn services() -> impl Strategy<Value = Value> {
+    let constraints =
+        prop::sample::select(&["node.platform.os==linux", "node.role==manager", "node.hostname!=node3"][..]);
+    let replicas = prop::option::of(0_u8..4);
+    (replicas, constraints, any::<bool>(), any::<bool>()).prop_map(|(replicas, constraint, has_address, restarts)| {
+        let mut service = json!({"image": "app", "restart": if restarts { "always" } else { "no" }});
+        service["deploy"] = match replicas {
+            Some(replicas) => json!({"replicas": replicas}),
+            None => json!({"mode": "global"}),
+        };
+        service["deploy"]["placement"] = json!({"constraints": [constraint]});
+        // A port of one address cannot be shared by replicas.
+        let port =
+            if has_address && replicas <= Some(1) { format!("{}:8053:80", address(1)) } else { "8053:80".into() };
+        service["ports"] = json!([port]);
+        service
+    })
+}
+
+fn befall(swarm: &mut Swarm, fates: &[Fate]) {
+    for (number, fate) in (2..).zip(fates) {
+        let node = swarm.view().node(&node_id(number)).expect("the node exists").clone();
+        let with = |availability| {
+            let spec = skep_model::node::NodeSpec { availability, ..node.spec.clone() };
+            vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]
+        };
+        let changes = match fate {
+            Fate::Stays => continue,
+            Fate::IsPaused => with(Availability::Pause),
+            Fate::IsDrained => with(Availability::Drain),
+            Fate::Dies => Vec::from_iter(membership::down(swarm.view(), &node.id, "heartbeat failure", swarm.now)),
+        };
+        swarm.commit(changes);
+    }
+    swarm.rest();
+}
+
+fn the_service(swarm: &Swarm) -> Service {
+    Service::clone(swarm.view().services().next().expect("the service exists"))
+}
+
+/// The numbers of ready and wanted pods in the status of the service's Deployment or DaemonSet.
+fn kubectl_counts(view: &View) -> (u64, u64) {
+    let list =
+        |plural| skep_kube::list(view, by_plural(plural).expect("a kind"), Scope { namespace: None, name: None });
+    let number = |value: &Value| value.as_u64().unwrap_or(0);
+    match (&list("deployments")[..], &list("daemonsets")[..]) {
+        ([object], []) => (number(&object["status"]["readyReplicas"]), number(&object["spec"]["replicas"])),
+        ([], [object]) => {
+            (number(&object["status"]["numberReady"]), number(&object["status"]["desiredNumberScheduled"]))
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Checks that the lists, `explain` and kubectl have the numbers of the census and its verdict. Returns the census.
+fn assert_agreement(swarm: &Swarm) -> Census {
+    let (view, now, service) = (swarm.view(), swarm.now, the_service(swarm));
+    let census @ Census { running, desired, .. } = Census::of(view, &service);
+    let is_well = running == desired;
+
+    let overview = listing(view, None, &Metrics::default(), Listed::Nothing, now);
+    let (_, row) = each(&overview.services).next().expect("the service is listed");
+    let is_green = matches!(row.health.tone, Tone::Good | Tone::Idle);
+    assert_eq!((row.running, row.desired, is_green), (running, desired, is_well), "{row:?}");
+
+    let explained = explain_tasks(view, &service, now);
+    assert_eq!(explained.as_asked, is_well, "{explained:?}");
+    assert!(desired == 0 || explained.summary.contains(&format!(" {running} of {desired} ")), "{explained:?}");
+
+    assert_eq!(kubectl_counts(view), (running, desired));
+    census
+}
+
+/// Lets the task on the first node fail, if there is one.
+fn crash_a_task(swarm: &mut Swarm) {
+    let status =
+        TaskStatus { state: TaskState::Failed, at: swarm.now, error: "exit 1".into(), ..TaskStatus::default() };
+    let task = swarm.view().tasks_of_node(&node_id(1)).find(|task| task.is_live()).map(|task| task.id.clone());
+    swarm.commit(vec![Change::SetTaskStatus(Vec::from_iter(task.map(|task_id| TaskReport { task_id, status })))]);
+    swarm.rest();
+}
+
+fn check(service: &Value, before: &[Fate], after: &[Fate]) {
+    let compose = json!({"services": {"web": service}}).to_string();
+    let mut swarm = Swarm::new(NODES);
+    befall(&mut swarm, before);
+    let planned = swarm.plan(&compose).services[0].starts.len() as u64;
+    assert_eq!(swarm.deploy(&compose), Outcome::Deployed);
+    let census = assert_agreement(&swarm);
+    let row = &progress(swarm.view(), STACK, swarm.now)[0];
+    assert_eq!([planned, row.wanted, row.ready, census.running], [census.desired; 4]);
+
+    befall(&mut swarm, after);
+    crash_a_task(&mut swarm);
+    let census = assert_agreement(&swarm);
+    assert_eq!(is_healthy(swarm.view(), &the_service(&swarm)), census.running == census.desired);
+}
+
+#[test]
+fn a_global_service_with_a_port_of_one_nodes_address_deploys() {
+    check(
+        &json!({"image": "app", "deploy": {"mode": "global"}, "ports": [format!("{}:8053:80", address(1))]}),
+        &[],
+        &[],
+    );
+}
+
+#[test]
+fn a_global_service_whose_task_has_failed_for_good_on_one_node_is_not_green() {
+    let mut swarm = Swarm::new(2);
+    swarm.deploy("services: {web: {image: app, restart: 'no', deploy: {mode: global}}}");
+    crash_a_task(&mut swarm);
+    assert_eq!(assert_agreement(&swarm), Census { running: 1, desired: 2, completed: 0 });
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn all_readers_agree_on_a_service_at_rest(service in services(), before in fates(), after in fates()) {
+        check(&service, &before, &after);
+    }
+}

@@ -1,0 +1,5 @@
+//! Takes Compose files through the whole pure core: the loader, the door, the plan, the leader and what users read.
+
+mod census;
+mod cost;
+mod swarm;

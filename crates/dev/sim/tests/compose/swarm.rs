@@ -1,0 +1,194 @@
+//! A swarm in memory whose hosts do at once what they are told.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Reply, admit};
+use skep_compose::{MemoryFiles, Options};
+use skep_control::dispatch::Assigner;
+use skep_control::{Ctx, Dirty, IdSource, SeededIds, membership, tick};
+use skep_model::assignment::TaskReport;
+use skep_model::cluster::Cluster;
+use skep_model::images::{HostImages, ImageState};
+use skep_model::inventory::Inventory;
+use skep_model::node::{Availability, NodeDescription, Role};
+use skep_model::resource::Resource;
+use skep_model::stack::plan::StackPlan;
+use skep_model::stack::{Outcome, Stack};
+use skep_model::task::{TaskState, TaskStatus};
+use skep_model::volume::search::{Sighting, answer};
+use skep_model::volume::{Duty, HostVolumes, LocalVolume};
+use skep_model::{ClusterId, NodeId, Timestamp};
+use skep_store::{Batch, Change, Format, Store, View};
+
+pub(crate) const STACK: &str = "shop";
+
+pub(crate) struct Swarm {
+    store: Store,
+    ids: SeededIds,
+    dirty: Dirty,
+    pub(crate) now: Timestamp,
+}
+
+pub(crate) fn node_id(number: u8) -> NodeId {
+    NodeId::from_bits(number.into())
+}
+
+pub(crate) fn address(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, number)
+}
+
+impl Swarm {
+    /// The nodes are `node1` and so on. The first is the manager.
+    pub(crate) fn new(nodes: u8) -> Self {
+        let now = Timestamp::from_secs(1_800_000_000);
+        let mut swarm = Self { store: Store::new(), ids: SeededIds(1), dirty: Dirty::all(), now };
+        let founding = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
+        swarm.apply(&Batch::new(now, [founding, vec![Change::Migrate]].concat()).needing(Format::NEWEST));
+        (1..=nodes).for_each(|number| swarm.join(number));
+        swarm.now = now.plus(Duration::from_secs(1));
+        swarm.settle();
+        swarm
+    }
+
+    pub(crate) fn join(&mut self, number: u8) {
+        let (id, hostname) = (node_id(number), format!("node{number}"));
+        let role = if number == 1 { Role::Manager } else { Role::Worker };
+        let admitted = membership::admit(self.view(), &id, role, Availability::Active, &hostname, self.now);
+        self.commit(Vec::from_iter(admitted));
+        let description = NodeDescription {
+            hostname,
+            engine_version: env!("CARGO_PKG_VERSION").into(),
+            os: "linux".into(),
+            architecture: "x86_64".into(),
+            nano_cpus: 16_000_000_000,
+            memory_bytes: 64 << 30,
+            inventory: Inventory { addresses: [address(number).into()].into(), ..Inventory::default() },
+            ..NodeDescription::default()
+        };
+        self.commit(membership::ready(self.view(), &id, &description, Some(address(number).into()), self.now));
+    }
+
+    pub(crate) fn view(&self) -> &View {
+        self.store.read()
+    }
+
+    pub(crate) fn commit(&mut self, changes: Vec<Change>) {
+        self.apply(&Batch::new(self.now, changes));
+    }
+
+    fn apply(&mut self, batch: &Batch) {
+        let events = self.store.apply(self.view().index() + 1, 1, batch).expect("the batch is valid");
+        events.iter().for_each(|event| self.dirty.mark(event));
+    }
+
+    /// Loads a Compose file and takes it through the door.
+    fn submit(&mut self, compose: &str, is_plan: bool) -> Reply {
+        let files = MemoryFiles::new().with_file("/shop/compose.yaml", compose);
+        let options = Options { working_directory: "/shop".to_owned(), ..Options::default() };
+        let request = skep_translate::Request { options, ..Default::default() };
+        let (_, translation) = skep_translate::collect(&files, &request).expect("the file is valid");
+        let intent = Intent::Deploy(Box::new(Deployment::new(translation.wish, "root")));
+        let mut facts = Facts { now: self.now, is_plan, proxy_ports: Some(Default::default()), ..Facts::default() };
+        loop {
+            facts.id = self.ids.next_id();
+            match admit(self.view(), &Caller::OWNER, &intent, &facts) {
+                Ok(admitted) => {
+                    self.apply(&admitted.batch);
+                    if !admitted.reply.is_partial {
+                        return admitted.reply;
+                    }
+                }
+                Err(Denied::Lacks(Errand::FindLocalNetworks(names))) => {
+                    facts.local_networks.extend(names.into_iter().map(|name| (name, None)));
+                }
+                Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
+                    facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
+                }
+                Err(denied) => panic!("{denied:?}"),
+            }
+        }
+    }
+
+    pub(crate) fn plan(&self, compose: &str) -> StackPlan {
+        self.plan_until(compose, &|| false)
+    }
+
+    pub(crate) fn plan_until(&self, compose: &str, is_abandoned: &dyn Fn() -> bool) -> StackPlan {
+        let mut after = Self { store: self.store.clone(), ids: self.ids.clone(), dirty: Dirty::all(), now: self.now };
+        let data = after.submit(compose, true).data;
+        skep_control::preview::preview(self.view(), after.view(), STACK, data, self.now, is_abandoned)
+    }
+
+    /// Deploys a Compose file, and lets time pass until the deploy has ended.
+    pub(crate) fn deploy(&mut self, compose: &str) -> Outcome {
+        self.submit(compose, false);
+        loop {
+            let wake_at = self.settle();
+            let stack = self.view().get::<Stack>(STACK).expect("the stack exists");
+            if let Some(ended) = stack.status.ended.get(&stack.spec.wanted) {
+                return ended.outcome.clone();
+            }
+            self.now = wake_at.expect("a deploy under way has a deadline");
+            self.dirty.mark_all();
+        }
+    }
+
+    /// Lets the restart delays pass.
+    pub(crate) fn rest(&mut self) {
+        for _ in 0..3 {
+            self.settle();
+            self.now = self.now.plus(Duration::from_mins(10));
+            self.dirty.mark_all();
+        }
+        self.settle();
+    }
+
+    /// Runs the leader and the hosts until none has anything to do at this instant. Returns the leader's next time.
+    pub(crate) fn settle(&mut self) -> Option<Timestamp> {
+        let mut wake_at = None;
+        while !self.dirty.is_empty() {
+            let mut ctx = Ctx { now: self.now, steady_since: Timestamp::ZERO, ids: &mut self.ids };
+            let decision = tick(self.store.read(), &self.dirty.take(), &mut ctx);
+            assert_eq!(decision.faults, [].into());
+            wake_at = wake_at.into_iter().chain(decision.wake_at).min();
+            self.commit(decision.changes);
+            self.obey();
+        }
+        wake_at
+    }
+
+    /// Every host that is up reports what its assignments ask for.
+    fn obey(&mut self) {
+        let view = self.store.view();
+        let mut assigner = Assigner::new(&view);
+        let mut changes = Vec::new();
+        for node in view.nodes().filter(|node| !view.is_down(&node.id)) {
+            let (name, set) = (node.id.as_str(), assigner.assignments(&node.id));
+            let images = HostImages::of(&set.images, |_| Some(ImageState::Present));
+            if view.get::<HostImages>(name).map(|stored| stored.spec) != Some(&images) {
+                changes.push(view.put(Resource::new(name, images)));
+            }
+            let kept = set.volumes.iter().filter_map(|(name, order)| match order.duty {
+                Duty::Keep { epoch, .. } => {
+                    Some((name.clone(), LocalVolume { marker: Some(order.marker(epoch)), ..LocalVolume::default() }))
+                }
+                _ => None,
+            });
+            let found = answer(&set.searches, |_| Sighting::Nothing);
+            let volumes = HostVolumes { volumes: BTreeMap::from_iter(kept), found, ..HostVolumes::default() };
+            if view.get::<HostVolumes>(name).map(|stored| stored.spec) != Some(&volumes) {
+                changes.push(view.put(Resource::new(name, volumes)));
+            }
+            let reports = Vec::from_iter(set.tasks.values().filter_map(|task| {
+                let state = task.desired_state.min(TaskState::Shutdown);
+                let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
+                let is_due = !task.status.state.is_terminal() && task.status.state < state;
+                is_due.then(|| TaskReport { task_id: task.id.clone(), status })
+            }));
+            changes.extend((!reports.is_empty()).then_some(Change::SetTaskStatus(reports)));
+        }
+        self.commit(changes);
+    }
+}

@@ -1,0 +1,44 @@
+//! The volumes that a task mounts, found once for each view. Rules that go through a task's volumes ask about each of
+//! them, which would otherwise cost the square of their number.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use skep_model::TaskId;
+use skep_model::service::Service;
+use skep_model::task::Task;
+use skep_model::volume::mounts;
+use skep_store::View;
+
+/// For each volume's name, whether the task writes to it under a name that the other replicas have, too.
+pub(super) struct TaskMounts(BTreeMap<String, bool>);
+
+#[derive(Default)]
+struct Known(Mutex<BTreeMap<TaskId, Arc<TaskMounts>>>);
+
+impl TaskMounts {
+    pub(super) fn of(view: &View, service: &Service, task: &Task) -> Arc<Self> {
+        let find = || {
+            let mut volumes = BTreeMap::new();
+            for mount in mounts::of_task(service, task) {
+                *volumes.entry(mount.name).or_default() |= mount.is_common && mount.is_written;
+            }
+            Arc::new(Self(volumes))
+        };
+        // A task that is only foreseen has the id of the one that it would replace, and another template.
+        if !view.task(&task.id).is_some_and(|stored| Arc::ptr_eq(&stored.spec, &task.spec)) {
+            return find();
+        }
+        let known = view.derived(|_| Known::default());
+        let mut known = known.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(task.id.clone()).or_insert_with(find).clone()
+    }
+
+    pub(super) fn names(&self, volume: &str) -> bool {
+        self.0.contains_key(volume)
+    }
+
+    pub(super) fn writes_in_common(&self, volume: &str) -> bool {
+        self.0.get(volume) == Some(&true)
+    }
+}
