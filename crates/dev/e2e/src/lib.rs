@@ -24,6 +24,7 @@ pub mod token;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -113,6 +114,13 @@ fn other_daemon() -> Option<String> {
     std::env::var("SKEP_E2E_DAEMON").ok().filter(|d| !d.is_empty())
 }
 
+/// Returns a name that no other lab has, also if several tests share this process, as under `cargo test`.
+pub fn unique_name(prefix: &str) -> String {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    // The number has a fixed width, because what a lab leaves is found by the beginning of its name.
+    format!("{prefix}-{}-{:02}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
+}
+
 /// A lab for one test. It is removed when the value is dropped, also if the test fails.
 pub struct Lab {
     name: String,
@@ -183,12 +191,12 @@ impl Lab {
 
     /// The same, with environment variables for the daemons.
     pub fn launch(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
-        Self::start(format!("e2e-{}", std::process::id()), other_daemon(), arguments, environment)
+        Self::start(unique_name("e2e"), other_daemon(), arguments, environment)
     }
 
     /// Starts a second lab for the same test, whose hosts run another daemon.
     pub fn peer(daemon: &str, arguments: &[&str]) -> Self {
-        Self::start(format!("peer-{}", std::process::id()), Some(daemon.to_owned()), arguments, &[])
+        Self::start(unique_name("peer"), Some(daemon.to_owned()), arguments, &[])
     }
 
     fn start(name: String, other: Option<String>, arguments: &[&str], environment: &[(&str, &str)]) -> Self {

@@ -51,6 +51,15 @@ impl Shell {
         self.sh(&format!("mkdir {folder}; skep lab exec --name $LAB node{host} -- sh -c \"{start}\"")).ok();
     }
 
+    /// Starts HAProxy on a host, with these lines in a `listen` section. It logs each request to `NAME.log`.
+    pub fn serve_haproxy(&self, host: usize, name: &str, lines: &[&str]) {
+        let start = "global\nlog stdout format raw local0\nlisten main\nmode http\nlog global\noption httplog";
+        let timeouts = "timeout connect 10s\ntimeout client 60s\ntimeout server 60s";
+        self.write(&format!("{name}.cfg"), &format!("{start}\n{timeouts}\n{}\n", lines.join("\n")));
+        self.serve(host, name, &format!("exec haproxy -W -db -f ../{name}.cfg"));
+        self.soon(&format!("cat {name}.log"), "Loading success");
+    }
+
     pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.folder.path().join(name), text).expect("the file is written");
     }

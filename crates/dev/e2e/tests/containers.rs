@@ -422,6 +422,8 @@ fn a_folder_of_the_host_at_dev_is_left_alone() {
 #[test]
 fn a_user_other_than_root_opens_its_streams_by_name() {
     let lab = Lab::host(&[]);
+    let owner_of_null = || lab.on(1, &["stat", "-c", "%u", "/dev/null"]).ok();
+    let owner_before = owner_of_null();
     lab.docker(1, "run -d --name box busybox sleep 600").ok();
     for command in
         ["run --rm -u alice busybox", "run --rm -tu alice busybox", "exec -iu alice box", "exec -tu alice box"]
@@ -432,7 +434,7 @@ fn a_user_other_than_root_opens_its_streams_by_name() {
             .collect();
         assert_eq!(lab.docker_words(1, &words).ok(), "open");
     }
-    assert_eq!(lab.on(1, &["stat", "-c", "%u", "/dev/null"]).ok(), "0");
+    assert_eq!(owner_of_null(), owner_before);
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn a_lab_of_five_hosts_leaves_nothing_behind() {
 /// The first `ip netns add` on a machine mounts something over the folder of namespaces.
 #[test]
 fn a_lab_can_be_removed_after_the_first_ip_netns_add() {
-    let name = format!("e2e-{}", std::process::id());
+    let name = skep_e2e::unique_name("e2e");
     let script = format!(
         "umount -l /run/netns 2>/dev/null; \"$1\" lab up --isolated --name {name} --workers 0 --no-swarm || exit
          ip netns add {name}-probe; ip netns del {name}-probe; \"$1\" lab down --name {name}"

@@ -2,7 +2,8 @@
 //!
 //! Decides how a request reaches the engine, the network or the swarm, and how the result looks on the wire: routes
 //! (one file per resource), streams, hijacked connections, and the HTTP status of every error. Must not decide anything
-//! about containers or services. Its only state is what `monitor` observes.
+//! about containers or services. It keeps nothing on disk; in memory it has the callers' quotas,
+//! failed sign-ins, the states that Kubernetes' watches resume from, and what `observer` has seen.
 //!
 //! ```text
 //!   listen, serve (sockets) --+--> app --> router --> gate (auth, roles) --> remote, or routes/* --> node, engine

@@ -118,12 +118,12 @@ fn check(name: &str, renew: impl Fn(&str) -> String) {
     let path = format!("{}/../../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     let committed = std::fs::read_to_string(&path).unwrap();
     let wanted = renew(&committed);
-    if std::env::var_os("SKEP_UPDATE_DOCS").is_some() {
+    if std::env::var_os("UPDATE_DOCS").is_some() {
         return std::fs::write(&path, wanted).unwrap();
     }
     assert!(
         committed == wanted,
-        "docs/reference/{name} is out of date: run `SKEP_UPDATE_DOCS=1 cargo test -p skep-server reference`"
+        "docs/reference/{name} is out of date: run `UPDATE_DOCS=1 cargo test -p skep-server reference`"
     );
 }
 

@@ -9,15 +9,13 @@ use skep_model::access::EndedSession;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
 
-const RECONCILERS: &[fn(&mut Plan)] = &[forget_ended_sessions];
-
 /// Time by which the managers' clocks may differ without bringing an ended session back.
 const CLOCK_MARGIN: Duration = Duration::from_hours(1);
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
     // Before the migration, a plan cannot change resources that have an old form.
     if (dirty.everything || dirty.resources) && plan.view().is_migrated() {
-        RECONCILERS.iter().for_each(|reconciler| reconciler(plan));
+        forget_ended_sessions(plan);
     }
 }
 

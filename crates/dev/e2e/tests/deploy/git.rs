@@ -4,6 +4,9 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::process::Command;
 
+use skep_e2e::shell::Shell;
+use skep_e2e::{Lab, Registry};
+
 use crate::project::{DEPLOY, Project, has, swarm};
 
 const COMPOSE: &str = "
@@ -93,6 +96,23 @@ fn a_push_deploys_a_broken_commit_is_tried_once_and_a_rollback_holds() {
     has(&project.exits(0, "skep stack history shop"), &["Second", "Broken", "Mended"]);
     let events = project.sh(&api("/events?since=0&until=0s&sentences=1")).ok();
     has(&events, &["Stack shop runs revision 2.", "Stack shop has rolled revision 3 back: shop_web failed"]);
+}
+
+#[test]
+fn a_commit_is_deployed_once_its_image_has_been_pushed() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "0", "--", "--insecure-registry", "node1:5000"]);
+    let Some(shell) = Shell::of(lab) else { return };
+    let _registry = Registry::start(&shell.lab);
+    shell.lab.give_busybox();
+    let project = Project::new(&shell, "shop", COMPOSE);
+    commit(&project, "First");
+    project.exits(0, &format!("{DEPLOY} -p shop --git {}#main --watch --interval 1s", serve(&project)));
+
+    project.edit("compose.yaml", "image: busybox", "image: node1:5000/app");
+    let second = commit(&project, "Second");
+    shell.soon(&api("/skep/stacks"), "cannot find the image");
+    shell.sh("docker tag busybox node1:5000/app; docker push node1:5000/app").ok();
+    has(&tried(&project, &second), &[r#""Revision":2"#, r#""Error":"""#]);
 }
 
 #[test]

@@ -10,4 +10,5 @@ mod images;
 mod project;
 mod releases;
 mod settings;
+mod slow;
 mod storage;

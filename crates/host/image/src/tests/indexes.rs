@@ -90,6 +90,24 @@ async fn oversized_refusals_and_endless_lists_of_tags_are_not_read() {
 }
 
 #[tokio::test]
+async fn a_version_is_found_behind_two_hundred_thousand_other_tags() {
+    const LAST_PAGE: usize = 200;
+    let address = serve(|request, _| {
+        // This registry sends no page of another size.
+        let Some((_, query)) = request.split_once("/tags/list?n=1000") else { return response("200 OK", "", "{}") };
+        let number: usize = query.split(' ').next().unwrap().trim_start_matches("&page=").parse().unwrap_or(0);
+        if number == LAST_PAGE {
+            return response("200 OK", "", r#"{"tags": ["1.5.0"]}"#);
+        }
+        let tags = Vec::from_iter((0..1000).map(|tag| format!("commit-{number}-{tag}")));
+        let link = format!("link: </v2/app/tags/list?n=1000&page={}>; rel=\"next\"\r\n", number + 1);
+        response("200 OK", &link, &json!({ "tags": tags }).to_string())
+    });
+    let (fixture, name) = (Fixture::new().await, format!("{address}/app").parse().unwrap());
+    assert_eq!(fixture.store.tags_in_registry(&name, None).await.unwrap(), ["1.5.0"]);
+}
+
+#[tokio::test]
 async fn imports_are_for_linux_and_lists_take_the_earliest_until() {
     let fixture = Fixture::new().await;
     let options = ImportOptions { platform: Some("macos".into()), ..ImportOptions::default() };

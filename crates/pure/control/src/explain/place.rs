@@ -13,6 +13,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
+use crate::census::Census;
 use crate::fit::{Check, Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
@@ -187,7 +188,11 @@ impl ServiceContext<'_> {
     pub(super) fn nodes(&self, out: &mut Vec<Finding>) {
         // Tasks that are still assigned to an unreachable node.
         let mut lost: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in self.with(|t| t.status.state <= TaskState::Running && !self.waits_for_data(t)) {
+        // A global service has no slot on a node that is down, so its task there is missed only if none is left.
+        let has_slots = Census::of(self.view, self.service).desired > 0;
+        let is_missed =
+            |task: &Task| !(has_slots && task.slot.is_none() && task.is_wanted() && self.view.is_lost(task));
+        for task in self.with(|t| t.status.state <= TaskState::Running && !self.waits_for_data(t) && is_missed(t)) {
             let Some(node) = self.node(&task) else { continue };
             if matches!(node.status.state, NodeState::Down | NodeState::Disconnected | NodeState::Unknown) {
                 lost.entry(format!("{} is {}", words::hostname(node), words::state(node.status.state)))

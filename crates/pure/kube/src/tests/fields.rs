@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "# Fields of Kubernetes objects
 
 Every field that is not listed here is carried out, within the differences that [Coming from
 Kubernetes](../coming-from-kubernetes.md) names. The rows of Pod also hold for the templates of workloads.
-`SKEP_UPDATE_DOCS=1 cargo test -p skep-kube fields` makes this page from the code.
+`UPDATE_DOCS=1 cargo test -p skep-kube fields` makes this page from the code.
 ";
 
 fn members(schema: Schema) -> Vec<(&'static str, Schema)> {
@@ -97,11 +97,11 @@ fn the_page_of_fields_is_up_to_date() {
     {
         writeln!(page, "| {name} | the whole kind | refused | {instead} |").unwrap();
     }
-    if std::env::var_os("SKEP_UPDATE_DOCS").is_some() {
+    if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(PAGE, &page).unwrap();
     }
     assert!(
         std::fs::read_to_string(PAGE).unwrap() == page,
-        "the page is out of date: run this test with SKEP_UPDATE_DOCS=1"
+        "the page is out of date: run this test with UPDATE_DOCS=1"
     );
 }

@@ -11,9 +11,9 @@ use crate::{ImageError, RegistryAuth, Result};
 
 /// Number of tags that a page should have. Without it, some registries send only 100.
 const PAGE_SIZE: usize = 1000;
-/// Limits of the list, whose pages could go on for ever. Only the tags that are kept count as bytes.
+/// Limits of the list, whose pages could go on for ever.
 const MAX_PAGES: usize = 5000;
-const MAX_KEPT_BYTES: usize = 8 * 1024 * 1024;
+const MAX_BYTES: usize = 32 * 1024 * 1024;
 
 #[derive(serde::Deserialize)]
 struct Page {
@@ -39,7 +39,7 @@ impl Session {
     }
 
     async fn tags(&self, reference: &Reference, is_wanted: fn(&str) -> bool) -> Result<Vec<String>> {
-        let (mut tags, mut kept_bytes) = (Vec::new(), 0);
+        let (mut tags, mut total_bytes) = (Vec::new(), 0);
         let mut url = self.url(&format!("tags/list?n={PAGE_SIZE}"));
         for number in 0..MAX_PAGES {
             let (headers, bytes) = match self.whole(&Request::new(Method::GET, url)).await? {
@@ -54,20 +54,18 @@ impl Session {
             let page: Page = serde_json::from_slice(&bytes).map_err(|error| {
                 ImageError::Registry(format!("the registry's list of tags cannot be read: {error}"))
             })?;
-            for tag in page.tags.into_iter().flatten().filter(|tag| is_wanted(tag)) {
-                kept_bytes += size_of::<String>() + tag.len();
-                tags.push(tag);
-            }
+            total_bytes += bytes.len();
+            tags.extend(page.tags.into_iter().flatten().filter(|tag| is_wanted(tag)));
             // `Link: </v2/name/tags/list?last=b&n=2>; rel="next"`
             let link = headers.get("link").and_then(|link| link.to_str().ok()?.strip_prefix('<')?.split_once('>'));
             match link.map(|(path, _)| self.absolute(path)).filter(|next| self.is_own(next)) {
-                Some(_) if kept_bytes > MAX_KEPT_BYTES => break,
+                Some(_) if total_bytes > MAX_BYTES => break,
                 Some(next) => url = next,
                 None => return Ok(tags),
             }
         }
         Err(ImageError::Registry(format!(
-            "the list of tags of {} has more than {MAX_PAGES} pages or {MAX_KEPT_BYTES} bytes: pull single tags",
+            "the list of tags of {} has more than {MAX_PAGES} pages or {MAX_BYTES} bytes: pull single tags",
             reference.familiar_name()
         )))
     }

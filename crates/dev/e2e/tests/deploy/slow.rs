@@ -1,0 +1,51 @@
+//! A node or a registry that is only slow or busy is not taken for one that lacks the image.
+
+use std::time::Duration;
+
+use skep_e2e::shell::Shell;
+use skep_e2e::{Following, Lab, Registry, busybox_tar};
+
+use crate::project::{DEPLOY, Project, has, swarm};
+
+/// Length of a daemon's stall. It is shorter than the time after which a slow node counts as down.
+const STALL: Duration = Duration::from_secs(5);
+
+fn compose(image: &str) -> String {
+    format!("services: {{web: {{image: '{image}', command: sleep 1d, stop_grace_period: 0s}}}}")
+}
+
+#[test]
+fn an_image_gets_its_pin_although_a_node_stalls_during_the_deploy() {
+    let Some(shell) = swarm(1, 1) else { return };
+    shell.sh("echo 'FROM busybox' | docker build -q -t app -").ok();
+    let project = Project::new(&shell, "shop", &compose("app"));
+    shell.lab.lab(&["pause", "node2"]).ok();
+    let mut deploy = Following::start(shell.script(&format!("cd shop; {DEPLOY}")));
+    std::thread::sleep(STALL);
+    shell.lab.lab(&["resume", "node2"]).ok();
+    assert_eq!(deploy.await_end(), 0, "{}", deploy.seen());
+    has(&deploy.seen(), &["app:latest@sha256:"]);
+    has(&project.deploy(0), &["Nothing"]);
+}
+
+#[test]
+fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
+    let flags = ["--insecure-registry", "node1:5000", "--insecure-registry", "node1:5001"];
+    let Some(shell) = Shell::of(Lab::up(&[&["--managers", "1", "--workers", "0", "--"], &flags[..]].concat())) else {
+        return;
+    };
+    let _registry = Registry::start(&shell.lab);
+    shell.lab.docker_with_input(1, &["import", "-", "node1:5000/app"], &busybox_tar()).ok();
+    shell.sh("docker push node1:5000/app; docker rmi node1:5000/app").ok();
+    // Each manifest fails more often than one request is repeated.
+    let lines = [
+        "bind :5001",
+        "stick-table type string len 200 size 100 store http_req_cnt",
+        "http-request track-sc0 path",
+        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 6 }",
+        "server registry 127.0.0.1:5000",
+    ];
+    shell.serve_haproxy(1, "busy", &lines);
+    Project::new(&shell, "shop", &compose("node1:5001/app")).deploy(0);
+    shell.says("grep ' 503 ' busy.log", "/manifests/sha256:");
+}
