@@ -1,7 +1,8 @@
-//! Writes docs/conformance.md from the claims in the end-to-end tests, grouped by command.
+//! Writes docs/conformance.md from the statements in the end-to-end tests, grouped by command.
 //!
-//! A claim is a comment beside the assertion that proves it: `// conformance: works | docker run --rm | note`. Instead of
-//! `works` it may say `differs`, with the difference as the note, or `absent`, with the error that is asserted.
+//! A statement is a comment beside the assertion that proves it: `// conformance: works | docker run --rm | note`.
+//! Instead of `works` it may say `differs`, with the difference as the note, or `absent`, with the error that is
+//! asserted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,7 +13,7 @@ use anyhow::{Context, bail};
 const FOLDER: &str = "crates/dev/e2e/tests";
 const FILE: &str = "docs/conformance.md";
 
-/// The page's sections, and the beginnings of the claims in each. The first match counts.
+/// The page's sections, and the beginnings of the statements in each. The first match counts.
 const SECTIONS: &[(&str, &[&str])] = &[
     ("docker run", &["docker run"]),
     (
@@ -67,10 +68,10 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("The API", &["API", "GET "]),
 ];
 
-/// The section of claims that begin with no command.
+/// The section of statements that begin with no command.
 const BEHAVIOUR: &str = "Several managers, failures and maintenance";
 
-struct Claim {
+struct Statement {
     verdict: String,
     note: String,
     test: String,
@@ -95,7 +96,7 @@ fn test_files(root: &Path) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     Ok(files)
 }
 
-fn claims(root: &Path) -> anyhow::Result<BTreeMap<String, Claim>> {
+fn statements(root: &Path) -> anyhow::Result<BTreeMap<String, Statement>> {
     let mut all = BTreeMap::new();
     for (file, path) in &test_files(root)? {
         let text = std::fs::read_to_string(path)?;
@@ -104,8 +105,8 @@ fn claims(root: &Path) -> anyhow::Result<BTreeMap<String, Claim>> {
             if let Some(name) = line.strip_prefix("fn ").and_then(|l| l.split('(').next()) {
                 name.clone_into(&mut test);
             }
-            let Some(claim) = line.strip_prefix("// conformance:") else { continue };
-            let parts: Vec<&str> = claim.split('|').map(str::trim).collect();
+            let Some(statement) = line.strip_prefix("// conformance:") else { continue };
+            let parts: Vec<&str> = statement.split('|').map(str::trim).collect();
             let [verdict @ ("works" | "differs" | "absent"), what, ..] = parts[..] else {
                 bail!("{}: `{line}` is not `works|differs|absent | what | note`", path.display());
             };
@@ -113,16 +114,16 @@ fn claims(root: &Path) -> anyhow::Result<BTreeMap<String, Claim>> {
             if verdict != "works" && note.is_empty() {
                 bail!("{}: `{line}` must say what is different", path.display());
             }
-            let claim = Claim { verdict: verdict.into(), note, test: format!("{file}::{test}") };
-            if all.insert(what.to_owned(), claim).is_some() {
-                bail!("{}: {what} is claimed twice", path.display());
+            let statement = Statement { verdict: verdict.into(), note, test: format!("{file}::{test}") };
+            if all.insert(what.to_owned(), statement).is_some() {
+                bail!("{}: {what} is stated twice", path.display());
             }
         }
     }
     Ok(all)
 }
 
-/// The section a claim belongs to, or `None` if it begins with a docker command that no section names.
+/// The section a statement belongs to, or `None` if it begins with a docker command that no section names.
 fn section(what: &str) -> Option<&'static str> {
     let named = SECTIONS.iter().find(|(_, beginnings)| beginnings.iter().any(|b| what.starts_with(b)));
     match named {
@@ -132,13 +133,13 @@ fn section(what: &str) -> Option<&'static str> {
     }
 }
 
-fn page(claims: &BTreeMap<String, Claim>) -> anyhow::Result<String> {
-    let mut sections: BTreeMap<&str, Vec<(&String, &Claim)>> = BTreeMap::new();
-    for (what, claim) in claims {
+fn page(statements: &BTreeMap<String, Statement>) -> anyhow::Result<String> {
+    let mut sections: BTreeMap<&str, Vec<(&String, &Statement)>> = BTreeMap::new();
+    for (what, statement) in statements {
         let Some(title) = section(what) else {
             bail!("no section for `{what}`: add its command to SECTIONS in xtask/src/conformance.rs")
         };
-        sections.entry(title).or_default().push((what, claim));
+        sections.entry(title).or_default().push((what, statement));
     }
     let mut text = String::from(
         "# Conformance\n\nHow skep compares with Docker, command by command. Each line is asserted by the end-to-end test that it \
@@ -156,9 +157,10 @@ fn page(claims: &BTreeMap<String, Claim>) -> anyhow::Result<String> {
             *sum += count;
         }
         writeln!(tables, "\n## {title}\n\n| | | note | asserted by |\n|---|---|---|---|")?;
-        for (what, claim) in rows {
-            let verdict = if claim.verdict == "works" { "works".into() } else { format!("**{}**", claim.verdict) };
-            writeln!(tables, "| `{what}` | {verdict} | {} | `{}` |", claim.note, claim.test)?;
+        for (what, statement) in rows {
+            let verdict =
+                if statement.verdict == "works" { "works".into() } else { format!("**{}**", statement.verdict) };
+            writeln!(tables, "| `{what}` | {verdict} | {} | `{}` |", statement.note, statement.test)?;
         }
     }
     writeln!(text, "| all | {} | {} | {} |", total[0], total[1], total[2])?;
@@ -167,8 +169,8 @@ fn page(claims: &BTreeMap<String, Claim>) -> anyhow::Result<String> {
 
 pub(crate) fn run(check: bool) -> anyhow::Result<()> {
     let root = cargo_metadata::MetadataCommand::new().no_deps().exec()?.workspace_root.into_std_path_buf();
-    let claims = claims(&root)?;
-    let text = page(&claims)?;
+    let statements = statements(&root)?;
+    let text = page(&statements)?;
     let path = root.join(FILE);
     if check {
         let there =
@@ -179,7 +181,7 @@ pub(crate) fn run(check: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     std::fs::write(&path, text)?;
-    println!("{FILE}: {} lines", claims.len());
+    println!("{FILE}: {} lines", statements.len());
     Ok(())
 }
 
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_are_grouped_by_command() {
+    fn statements_are_grouped_by_command() {
         assert_eq!(section("docker service create --init"), Some("docker service create"));
         assert_eq!(section("docker service logs"), Some("Other commands for services"));
         assert_eq!(section("tasks of a dead host run elsewhere"), Some(BEHAVIOUR));

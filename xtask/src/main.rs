@@ -24,7 +24,7 @@ enum Command {
     Tidy,
     /// Measure the same operations on skep and, if dockerd is installed, on dockerd; print the ratios
     Bench(Box<bench::Options>),
-    /// Write docs/conformance.md from the claims in the end-to-end tests
+    /// Write docs/conformance.md from the statements in the end-to-end tests
     Conformance {
         /// Fail instead of writing if the file is out of date
         #[arg(long)]

@@ -1,4 +1,4 @@
-//! Measures automation: waking a service, following a rise of load, taking a canary back, and a thousand schedules.
+//! Measures automation: waking a service, following a rise of load, rolling a canary back, and a thousand schedules.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

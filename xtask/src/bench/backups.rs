@@ -82,7 +82,7 @@ fn seconds_of(command: &mut Command) -> anyhow::Result<f64> {
     Ok(begun.elapsed().as_secs_f64())
 }
 
-/// Waits for the trial restore and the retention that follow a backup, so that they slow down no other step.
+/// Waits for the test restore and the retention that follow a backup, so that they slow down no other step.
 fn await_upkeep(lab: &Lab) -> anyhow::Result<()> {
     let begun = Instant::now();
     let mut api = lab.api(0)?;

@@ -17,7 +17,7 @@
 //! - disks with named volumes, which tasks write to and hosts copy in rounds. In two worlds of three, most requests
 //!   make volumes move or choose their copy, and faults are aimed at the moments of a move;
 //! - in half of those worlds also backup targets, the processes that back up and restore, freezes and standbys;
-//! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1;
+//! - in every third world also routes, an ACME server, a channel for alerts, and the conversion from state format 1;
 //! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
 //!   and edit its services;
 //! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry;

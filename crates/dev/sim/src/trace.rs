@@ -207,7 +207,7 @@ fn stack_moved(old: Option<&Resource>, new: &Resource, lines: &mut Vec<(Detail, 
         let ending = match &ended.outcome {
             _ if earlier.is_some_and(|earlier| earlier.contains_key(number)) => continue,
             Outcome::Deployed => "deployed".to_owned(),
-            Outcome::TakenBack { failure, .. } => format!("taken back: {}", failure.reason),
+            Outcome::TakenBack { failure, .. } => format!("rolled back: {}", failure.reason),
             Outcome::NotRestored { failure, left } => format!("not restored: {}. {}", failure.reason, left.join(" ")),
             Outcome::Superseded => "superseded".to_owned(),
             Outcome::Interrupted => "interrupted".to_owned(),

@@ -37,14 +37,14 @@ fn a_good_release_is_deployed_wherever_the_leader_dies() {
 }
 
 #[test]
-fn a_release_whose_last_service_fails_is_taken_back_wherever_the_leader_dies() {
-    ends_alike_wherever_the_leader_dies("api=ok:2 web=doomed:2", "revision 2 of shop is taken back");
+fn a_release_whose_last_service_fails_is_rolled_back_wherever_the_leader_dies() {
+    ends_alike_wherever_the_leader_dies("api=ok:2 web=doomed:2", "revision 2 of shop is rolled back");
 }
 
 #[test]
 fn a_failed_migration_runs_once_and_the_old_tasks_never_stop() {
     let story = skep_sim::play(&format!("{SHOP}> deploy migrate=doomed:2 api=ok:2\n> calm\n")).unwrap();
-    assert!(story.contains("revision 2 of shop is taken back: shop_migrate failed"), "{story}");
+    assert!(story.contains("revision 2 of shop is rolled back: shop_migrate failed"), "{story}");
     assert!(!story.contains("shop_migrate.0#3") && !story.contains("shop_api.1#2"), "{story}");
 }
 

@@ -121,7 +121,7 @@ pub enum StackCommand {
         /// Print the plan, and change nothing
         #[arg(long, conflicts_with_all = ["detach", "quiet", "progress", "basis"])]
         dry_run: bool,
-        /// After a failure, also take back services whose other version has run on a volume
+        /// After a failure, also roll back services whose other version has run on a volume
         #[arg(long, conflicts_with = "dry_run")]
         rollback_writers: bool,
         /// Refuse the rollback if the stack has changed since the plan that printed this basis

@@ -79,7 +79,7 @@ impl Upgrade {
             format!("An upgrade restarts the daemons, but no container, in this order: {}.", order.join(", ")),
         ]);
         if !self.dry_run && !self.consent.force {
-            eprintln!("If the release migrates the swarm's state, only a backup leads back: `skep swarm backup`.");
+            eprintln!("If the release converts the swarm's state, only a backup leads back: `skep swarm backup`.");
             consent::ask()?;
         }
         api.post(&format!("{PLAN}?digest={}&dry-run={}", file.digest, self.dry_run), &()).await?;

@@ -187,7 +187,7 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await open("Backups");
   await sees(/restorenotesdone/, "tr");
   await look("backups");
-  // The target is in use until the trial restore of the swarm's state has ended.
+  // The target is in use until the test restore of the swarm's state has ended.
   await soon("skep backup-target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
   await press("Remove the target");
   await confirm();

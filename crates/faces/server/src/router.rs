@@ -24,7 +24,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::volumes::routes,
         routes::swarm::routes,
         routes::nodes::routes,
-        routes::upkeep::routes,
+        routes::maintenance::routes,
         routes::services::routes,
         routes::explain::routes,
         routes::automation::routes,

@@ -323,7 +323,7 @@ async fn serve(
         tokio::select! {
             _ = terminate.recv() => break End::Exit,
             _ = interrupt.recv() => break End::Exit,
-            _ = upgraded.recv() => if installer.is_on_trial() {
+            _ = upgraded.recv() => if installer.is_unconfirmed() {
                 break End::Upgrade;
             },
             _ = hangup.recv() => {

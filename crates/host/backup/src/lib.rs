@@ -1,4 +1,4 @@
-//! Backups of volumes in restic's format, to a folder, S3 or SFTP: backup, list, restore, trial restore and retention.
+//! Backups of volumes in restic's format, to a folder, S3 or SFTP: backup, list, restore, test restore and retention.
 //!
 //! Must not know containers, swarms or schedules. Read first: `job.rs`, which has the requests and their results. A job
 //! blocks, starts threads and can take long, so the daemon starts a [`Child`], whose main function is [`run`].

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_image::{Bundle, BundleOptions, Digest, Subtree, normalize_platform};
+use skep_image::{Artifact, ArtifactOptions, Digest, Subtree, normalize_platform};
 use skep_model::reference::Reference;
 use skep_os::locked;
 
@@ -152,8 +152,8 @@ fn embed_records(job: &Job, image: &mut Value) {
 
 /// Returns the annotations and media types that an output asks for. Docker's types are the default, unless the output
 /// has something that only those of OCI can express.
-fn bundle_options(output: &Location, has_provenance: bool) -> BundleOptions {
-    let mut options = BundleOptions::default();
+fn artifact_options(output: &Location, has_provenance: bool) -> ArtifactOptions {
+    let mut options = ArtifactOptions::default();
     for (attribute, value) in &output.attributes {
         let Some((is_index, name)) = annotation(attribute) else { continue };
         let annotations = if is_index { &mut options.index_annotations } else { &mut options.manifest_annotations };
@@ -204,34 +204,35 @@ impl Export<'_> {
             self.exported.insert("image.name".into(), texts.join(","));
         }
         if output.switch("push") == Some(true) {
-            let bundle = self.bundle(output).await?;
-            self.push(&bundle, &names, task).await?;
+            let artifact = self.artifact(output).await?;
+            self.push(&artifact, &names, task).await?;
         }
         Ok(())
     }
 
-    async fn bundle(&mut self, output: &Location) -> Result<Bundle> {
-        let options = bundle_options(output, self.provenance.is_some());
+    async fn artifact(&mut self, output: &Location) -> Result<Artifact> {
+        let options = artifact_options(output, self.provenance.is_some());
         let images = self.images.iter().map(|image| (image.config(), self.provenance.clone())).collect();
-        let bundle = self.job.blocking(move |job| Ok(job.images().bundle(images, &options)?)).await?;
-        let descriptor = bundle.descriptor();
+        let artifact = self.job.blocking(move |job| Ok(job.images().artifact(images, &options)?)).await?;
+        let descriptor = artifact.descriptor();
         self.exported.insert(IMAGE_DIGEST.into(), descriptor["digest"].as_str().unwrap_or_default().to_owned());
         self.exported.insert("containerimage.descriptor".into(), BASE64_STANDARD.encode(descriptor.to_string()));
         if let [image] = &self.images[..] {
             self.exported.insert(IMAGE_ID.into(), Digest::of(&image.config()).to_string());
         }
-        Ok(bundle)
+        Ok(artifact)
     }
 
-    async fn push(&self, bundle: &Bundle, names: &[Reference], task: &Task) -> Result<()> {
+    async fn push(&self, artifact: &Artifact, names: &[Reference], task: &Task) -> Result<()> {
         if names.is_empty() {
             return Err(invalid("a name is needed to push to a registry"));
         }
         for name in names {
             let login = self.job.login(name).await?;
-            let pushed = task.transfer(|progress| self.job.images().push_bundle(bundle, name, login, progress)).await;
+            let pushed =
+                task.transfer(|progress| self.job.images().push_artifact(artifact, name, login, progress)).await;
             pushed.map_err(|error| crate::error::BuildError::from(error).context(format!("failed to push {name}")))?;
-            let descriptor = bundle.descriptor();
+            let descriptor = artifact.descriptor();
             let digest = descriptor["digest"].as_str().unwrap_or_default();
             task.note(format!("pushing manifest for {name}@{digest}"));
         }
@@ -240,10 +241,10 @@ impl Export<'_> {
 
     async fn archive(&mut self, position: usize, output: &Location) -> Result<()> {
         let names = names(output, "name")?;
-        let bundle = self.bundle(output).await?;
+        let artifact = self.artifact(output).await?;
         let session = self.job.host.sessions.get(&self.job.request.session).await?;
         let send = move |job: &Job| {
-            session.send_stream(position, &|out| Ok(job.images().write_bundle(&bundle, &names, out)?))
+            session.send_stream(position, &|out| Ok(job.images().write_artifact(&artifact, &names, out)?))
         };
         self.job.blocking(send).await
     }
@@ -286,7 +287,8 @@ impl Export<'_> {
             json!({ "architecture": "unknown", "os": "linux", "rootfs": { "type": "layers", "diff_ids": layers } });
         embed_records(self.job, &mut image);
         let images = vec![(image.to_string().into_bytes(), None)];
-        let bundle = self.job.blocking(move |job| Ok(job.images().bundle(images, &BundleOptions::default())?)).await?;
-        self.push(&bundle, &names(cache, "ref")?, task).await
+        let artifact =
+            self.job.blocking(move |job| Ok(job.images().artifact(images, &ArtifactOptions::default())?)).await?;
+        self.push(&artifact, &names(cache, "ref")?, task).await
     }
 }

@@ -47,9 +47,9 @@ mod remove;
 mod room;
 
 mod archive;
+mod artifact;
 mod building;
 mod builtin;
-mod bundle;
 mod changes;
 mod commit;
 mod diff;
@@ -67,8 +67,8 @@ mod tests;
 use skep_boxed::boxed;
 
 pub use archive::{BodyReader, BodyWriter};
+pub use artifact::{Artifact, ArtifactOptions};
 pub use auth::RegistryAuth;
-pub use bundle::{Bundle, BundleOptions};
 pub use cleaner::Cleaner;
 pub use compress::decompress_archive;
 pub use config::{History, ImageFile, RootFs};

@@ -58,7 +58,7 @@ pub(super) struct State {
     images: BTreeMap<ImageId, Image>,
     /// Normalised references, by tag or by digest.
     references: BTreeMap<Reference, ImageId>,
-    /// Tags that the swarm has supplied. They follow the swarm, and are no claim of this host.
+    /// Tags that the swarm has supplied. They follow the swarm, and this host does not offer them.
     borrowed: BTreeSet<Reference>,
     /// Layers of removed images that containers still need.
     orphans: BTreeMap<ImageId, Vec<DiffId>>,

@@ -133,7 +133,7 @@ impl Job {
             }
             self.daemon.wait(UNPACK_LIMIT, &mut status);
         }
-        // A daemon that has come up stays: it may have migrated the swarm's state.
+        // A daemon that has come up stays: it may have converted the swarm's state.
         if status().is_some_and(|status| status.success()) || self.is_confirmed() {
             return Ok(());
         }

@@ -161,7 +161,7 @@ impl Installer {
     }
 
     /// Whether a guard waits for [`Self::confirm`].
-    pub fn is_on_trial(&self) -> bool {
+    pub fn is_unconfirmed(&self) -> bool {
         self.files.is_guarded()
     }
 

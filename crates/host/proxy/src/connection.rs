@@ -184,9 +184,9 @@ async fn open_tls(
     let subject = Subject { alpn: &alpn, ..Subject::new(&server_name, client.address.ip()) };
     let position = config.route_tls(entry, &subject).filter(|_| !is_dashboard);
     if alpn == [ACME_PROTOCOL]
-        && let Some(bundle) = table::challenge(&client.live, &server_name).await
+        && let Some(pem_text) = table::challenge(&client.live, &server_name).await
     {
-        StartHandshake::from_parts(accepted, stream).into_stream(for_challenge(&bundle)?).await?.shutdown().await?;
+        StartHandshake::from_parts(accepted, stream).into_stream(for_challenge(&pem_text)?).await?.shutdown().await?;
         return Err(ConnectionError::ChallengeAnswered);
     }
     let router = position.map(|position| &config.routers[position]);

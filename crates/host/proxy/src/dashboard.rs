@@ -82,7 +82,7 @@ impl DashboardSlot {
             made.clear();
         }
         if !made.contains_key(&key) {
-            let issued = authority::issue(&signer, name).and_then(|bundle| pem::key(&bundle));
+            let issued = authority::issue(&signer, name).and_then(|pem_text| pem::key(&pem_text));
             let log = |error: &_| tracing::warn!(name, %error, "cannot issue a certificate for the dashboard");
             let certified = issued.inspect_err(log).ok()?;
             made.insert(key.clone(), Arc::new(SingleCertAndKey::from(certified)));

@@ -156,7 +156,7 @@ pub fn guard_rollbacks(view: &View, batch: &mut Batch) -> Result<Vec<AuditLine>,
     let mut audit = Vec::new();
     for change in &batch.changes {
         let Change::RollbackService { service_id, status, .. } = change else { continue };
-        if stacks::edits::is_take_back(view, change) {
+        if stacks::edits::is_rollback_after_failure(view, change) {
             audit.push(AuditLine::of_change(change, view));
             continue;
         }

@@ -36,7 +36,7 @@ pub struct Facts {
     /// By the volume's name and the question. `None` if the home did not answer.
     pub surveys: BTreeMap<(String, SurveyQuery), Option<Survey>>,
     pub proxy_ports: Option<BTreeSet<u16>>,
-    /// PEM bundles. The error says why the proxy could not use one.
+    /// PEM texts. The error says why the proxy could not use one.
     pub certificates: Vec<(SecretBytes, Result<(), String>)>,
     pub swarm_keys: Option<SwarmKeys>,
     pub join_token: Option<NewJoinToken>,
@@ -62,7 +62,7 @@ pub enum Errand {
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
     /// Finds out what the images of a service stand for now: [`Facts::meanings`].
     FindMeanings(Vec<NameQuery>),
-    /// Parses a PEM bundle: [`Facts::certificates`].
+    /// Parses a PEM text: [`Facts::certificates`].
     CheckCertificate(SecretBytes),
     /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
     MakeSwarmKeys { spec: Box<ClusterSpec>, root: SigningRoot },

@@ -1,5 +1,5 @@
 //! The host's half of the failover delay (ADR 0022): when the only writer of shared storage may start, and when it must
-//! stop because the host is cut off. The leader's half is `control::claim`.
+//! stop because the host is cut off. The leader's half is `control::only_writer`.
 //!
 //! Times are durations since the host's boot.
 

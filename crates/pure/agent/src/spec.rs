@@ -166,7 +166,7 @@ pub fn check_templates(spec: &ServiceSpec) -> Result<(), String> {
         architecture: "architecture".into(),
     };
     let container = &spec.task.container;
-    let context = Context::trial(spec, &node);
+    let context = Context::placeholder(spec, &node);
     container.mounts.iter().try_for_each(|mount| mount_point(mount, &context).map(drop))?;
     filled_in(&container.env, &context)?;
     hostname(&container.hostname, &context).map(drop)

@@ -60,7 +60,7 @@ fn is_hub(node: &Node) -> bool {
 }
 
 /// The nodes that are asked for an image's name. In a large swarm only the hubs can send an image to every node.
-pub fn claimants(view: &View) -> impl Iterator<Item = &Arc<Node>> {
+pub fn offering_nodes(view: &View) -> impl Iterator<Item = &Arc<Node>> {
     view.nodes().filter(|node| node.status.state != NodeState::Down && (!is_large(view) || is_hub(node)))
 }
 

@@ -16,10 +16,10 @@
 //! [`census`] has the facts that they share.
 #![forbid(unsafe_code)]
 
-mod claim;
 mod ctx;
 mod dirty;
 mod faults;
+mod only_writer;
 mod plan;
 mod reconcile_queue;
 mod tick;

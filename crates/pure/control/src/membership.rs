@@ -68,7 +68,7 @@ pub fn ready(
     let Some(node) = view.node(node_id) else { return Vec::new() };
     let mut changes = Vec::new();
     let mut description = Box::new(description.clone());
-    if !view.is_migrated() {
+    if !view.is_converted() {
         // An older manager would drop it.
         description.inventory = Inventory::default();
         description.containers.clear();

@@ -13,8 +13,8 @@ use crate::plan::Plan;
 const CLOCK_MARGIN: Duration = Duration::from_hours(1);
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
-    // Before the migration, a plan cannot change resources that have an old form.
-    if (dirty.everything || dirty.resources) && plan.view().is_migrated() {
+    // Before the conversion, a plan cannot change resources that have an old form.
+    if (dirty.everything || dirty.resources) && plan.view().is_converted() {
         forget_ended_sessions(plan);
     }
 }

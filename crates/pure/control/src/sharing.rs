@@ -23,9 +23,9 @@ pub fn trust(node: &Node) -> Trust {
 }
 
 /// Chooses among the images that nodes have by one name, each with the time at which it got that name.
-pub fn choose_image<T>(name: &Reference, claims: impl Iterator<Item = (Trust, Timestamp, T)>) -> Option<T> {
+pub fn choose_image<T>(name: &Reference, offers: impl Iterator<Item = (Trust, Timestamp, T)>) -> Option<T> {
     let needed = if name.domain == "docker.io" { Trust::PlainNames } else { Trust::Everything };
-    claims.filter(|claim| claim.0 >= needed).max_by_key(|claim| (claim.0, claim.1)).map(|claim| claim.2)
+    offers.filter(|offer| offer.0 >= needed).max_by_key(|offer| (offer.0, offer.1)).map(|offer| offer.2)
 }
 
 /// Returns the digest to which the node's newest task with this tag is pinned. The node knows it already.
@@ -69,8 +69,8 @@ mod tests {
 
     #[test]
     fn a_worker_cannot_replace_a_managers_image_or_speak_for_a_registry() {
-        let choose = |name: &str, claims: &[(Trust, i64)]| {
-            choose_image(&name.parse().unwrap(), claims.iter().map(|&(trust, time)| (trust, Timestamp(time), time)))
+        let choose = |name: &str, offers: &[(Trust, i64)]| {
+            choose_image(&name.parse().unwrap(), offers.iter().map(|&(trust, time)| (trust, Timestamp(time), time)))
         };
         assert_eq!(choose("app", &[(Trust::PlainNames, 9), (Trust::Everything, 2), (Trust::Everything, 1)]), Some(2));
         assert_eq!(choose("app", &[(Trust::PlainNames, 1), (Trust::Nothing, 2)]), Some(1));

@@ -201,7 +201,7 @@ impl World {
             let mut set = assigner.assignments(id);
             // Here the balancers of every host always comply at once.
             set.left = set.tasks.keys().cloned().collect();
-            if let Some(disk) = self.disks.get_mut(id).filter(|_| view.is_migrated()) {
+            if let Some(disk) = self.disks.get_mut(id).filter(|_| view.is_converted()) {
                 let running = host.running.iter().filter_map(|task| set.homed.get(task));
                 disk.in_use = running.flatten().cloned().collect();
                 disk.obey(&set);

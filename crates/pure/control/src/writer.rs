@@ -76,7 +76,7 @@ pub struct Writer<T> {
     reconcile: ReconcileQueue,
     inbox: Vec<Input<T>>,
     reports: Vec<TaskReport>,
-    /// The latest report of each host that is not in the log yet. Before the migration none can be written.
+    /// The latest report of each host that is not in the log yet. Before the conversion none can be written.
     volumes: BTreeMap<NodeId, Box<HostVolumes>>,
     /// Reports that were written without the fields of a newer state format. They are written again in that format.
     abridged: BTreeMap<NodeId, Box<HostVolumes>>,
@@ -247,7 +247,7 @@ impl<T> Writer<T> {
     fn gather(&mut self, view: &View, ctx: &Ctx) {
         self.put_sessions_first(ctx.now);
         let mut reports = std::mem::take(&mut self.reports);
-        if view.is_migrated() {
+        if view.is_converted() {
             let reported = self.take_volume_reports(view).into_iter();
             let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
             let reported = std::mem::take(&mut self.images).into_iter();
@@ -259,7 +259,7 @@ impl<T> Writer<T> {
         let measured = split(self.loads.decide(view, ctx), ctx.now, self.term).into_iter();
         self.queue.extend(measured.map(|batch| (Kind::Together, batch)));
         // A manager of an older release cannot store the port, and the report must not wait for its upgrade.
-        for report in reports.iter_mut().filter(|_| !view.is_migrated()) {
+        for report in reports.iter_mut().filter(|_| !view.is_converted()) {
             report.status.container.iter_mut().for_each(|container| container.exposed_port = None);
         }
         if view.format() < Format::THIRD {

@@ -1,8 +1,8 @@
 //! Ingress, the Gateway API and Istio's kinds, compiled to route sets for the swarm's one proxy.
 
+mod admission;
 mod annotations;
 mod attachment;
-mod claim;
 mod classes;
 mod gateway;
 mod gateway_routes;

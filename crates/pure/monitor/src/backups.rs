@@ -54,7 +54,7 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
         (None, Some(failure)) => (
             "upkeep-failed",
             true,
-            format!("Its trial restore or the removal of old snapshots failed: {}.", reason(failure)),
+            format!("Its test restore or the removal of old snapshots failed: {}.", reason(failure)),
         ),
         (None, None) if history.last_good.is_some() => ("ok", false, last_good),
         (None, None) => ("none", false, last_good),

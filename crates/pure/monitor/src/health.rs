@@ -48,7 +48,7 @@ impl Deploy {
         }
     }
 
-    /// Whether the service is a job whose failure the stack was taken back for. The job stays, to show what has run.
+    /// Whether the service is a job whose failure the stack was rolled back for. The job stays, to show what has run.
     pub(crate) fn has_absorbed(&self, service: &Service) -> bool {
         let is_its = |(name, state): &(String, Health)| *name == service.spec.name && state.tone == Tone::Warning;
         service.spec.mode.is_job() && self.failed.as_ref().is_some_and(is_its)
@@ -72,7 +72,7 @@ impl Deploy {
     }
 }
 
-/// Returns the failure of a revision, also while it is being taken back.
+/// Returns the failure of a revision, also while it is being rolled back.
 pub(crate) fn failure_of<'a>(stack: &Stored<'a, Stack>, number: u64) -> Option<&'a Failure> {
     match stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase) {
         Some(Phase::TakingBack { failure, .. }) => Some(failure),
@@ -153,7 +153,7 @@ pub(crate) fn of_service(
         let outdated = live.filter(|task| is_outdated(service, task)).count() as u64;
         format!("{} of {} tasks are replaced.", row.desired.saturating_sub(outdated), row.desired)
     };
-    let is_taken_back = deploy.is_some_and(|deploy| deploy.failed.is_some() && !deploy.steps.is_empty());
+    let is_rolled_back = deploy.is_some_and(|deploy| deploy.failed.is_some() && !deploy.steps.is_empty());
     let failure = deploy.and_then(|deploy| deploy.failed.as_ref()).filter(|(name, _)| *name == row.name);
     let at_work = match update.map(|update| update.state) {
         _ if is_held_by_user(service) && !row.failing => {
@@ -164,7 +164,7 @@ pub(crate) fn of_service(
             Some(health("paused", Tone::Bad, format!("Its rollback is paused: {}", message())))
         }
         Some(UpdateState::RollbackStarted) => Some(health("rolling back", Tone::Warning, updated())),
-        Some(UpdateState::Updating) if is_taken_back => Some(health("rolling back", Tone::Warning, updated())),
+        Some(UpdateState::Updating) if is_rolled_back => Some(health("rolling back", Tone::Warning, updated())),
         _ if row.failing => {
             Some(health("failing", Tone::Bad, finding.as_deref().unwrap_or("Its tasks have failed repeatedly.")))
         }

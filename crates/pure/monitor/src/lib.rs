@@ -11,6 +11,7 @@ pub mod backups;
 pub mod blobs;
 mod health;
 mod history;
+pub mod maintenance;
 mod metrics;
 pub mod notices;
 pub mod overview;
@@ -22,7 +23,6 @@ pub mod search;
 pub mod sentences;
 mod services;
 pub mod stacks;
-pub mod upkeep;
 pub mod volumes;
 
 pub use history::{Chart, History};

@@ -61,7 +61,7 @@ fn kind(work: &Work) -> &'static str {
     }
 }
 
-/// The leader adds companions and the swarm's state to the volumes that were asked for.
+/// The leader adds group members and the swarm's state to the volumes that were asked for.
 fn jobs(view: &View, run: &Run<'_>) -> Vec<JobRow> {
     let status = run.status;
     let added = status.parts.keys().chain(status.results.keys()).chain(status.failures.keys());

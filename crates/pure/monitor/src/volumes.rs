@@ -282,7 +282,7 @@ fn add_waiting_tasks(view: &View, rows: &mut BTreeMap<String, VolumeRow>) {
 /// Says which volumes a drain of `node` would move, and which would stay.
 pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
     let host = hostname(view, &node.id);
-    if !view.is_migrated() {
+    if !view.is_converted() {
         let note = "Its tasks move without their volumes, because the swarm still has hosts of an older release.";
         return DrainPreview { volumes: Vec::new(), notes: vec![note.to_owned()] };
     }

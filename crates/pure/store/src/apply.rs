@@ -253,7 +253,7 @@ impl Entry {
 
             Change::Put(resource) => self.put_resource(resource),
             Change::Delete { key, version } => self.delete_resource(key, *version),
-            Change::Migrate => self.migrate(),
+            Change::Migrate => self.convert(),
         }
     }
 
@@ -278,7 +278,7 @@ impl Entry {
             let settings_before = self.view.resource(&key).cloned();
             self.view.put_cluster(new.clone());
             self.emit(Object::Cluster(Some(old), Some(new)));
-            // Before the migration, the proxy's settings are labels of the swarm.
+            // Before the conversion, the proxy's settings are labels of the swarm.
             let settings = self.view.resource(&key).cloned();
             if settings.as_ref().map(|stored| &stored.body) != settings_before.as_ref().map(|stored| &stored.body) {
                 self.emit(Object::Resource(settings_before, settings));

@@ -122,7 +122,7 @@ impl View {
         let resources = self.resources.iter().filter(|(key, _)| !self.is_in_old_form(key));
         let contents = Contents {
             worker_format: self.worker_format,
-            migrated: self.migrated,
+            migrated: self.converted,
             resources: resources.map(|(_, resource)| resource.clone()).collect(),
             index: self.index,
             term: self.term,
@@ -168,7 +168,7 @@ impl Store {
             term: contents.term,
             highest_raft_id: contents.highest_raft_id,
             worker_format: contents.worker_format,
-            migrated: contents.migrated,
+            converted: contents.migrated,
             requests: Requests::from_contents(contents.requests.0, contents.requests.1),
             ..View::default()
         };

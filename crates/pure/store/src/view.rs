@@ -28,7 +28,7 @@ pub struct View {
     /// Newest format of anything written that workers must read, too.
     pub(crate) worker_format: Format,
     /// Whether `Change::Migrate` was applied.
-    pub(crate) migrated: bool,
+    pub(crate) converted: bool,
     /// Highest term of a leader whose guarded batch was applied.
     pub(crate) term: u64,
     /// Highest raft id that a manager ever had.
@@ -40,7 +40,7 @@ pub struct View {
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
     pub(crate) secrets: Blobs<SecretId>,
     pub(crate) configs: Blobs<ConfigId>,
-    /// Before the migration, those that have an old form are derived from it.
+    /// Before the conversion, those that have an old form are derived from it.
     pub(crate) resources: OrdMap<ResourceKey, Arc<Resource>>,
     pub(crate) restarts: OrdMap<RestartKey, RestartRecord>,
     pub(crate) failures: OrdMap<ServiceId, FailureRecord>,
@@ -147,8 +147,8 @@ impl View {
     }
 
     /// Whether the swarm has left the old forms of state format 1: see [`crate::Change::Migrate`].
-    pub fn is_migrated(&self) -> bool {
-        self.migrated
+    pub fn is_converted(&self) -> bool {
+        self.converted
     }
 
     /// Returns `compute(self)`, and remembers it for the clones of this view. The type `T` identifies the computation.

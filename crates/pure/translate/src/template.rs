@@ -58,16 +58,16 @@ fn has_foreign_action(text: &str) -> bool {
 }
 
 fn is_template(text: &str) -> bool {
-    let scope = Trial { has_read_field: Cell::new(false) };
+    let scope = ProbeScope { has_read_field: Cell::new(false) };
     expand(text, &scope).is_ok() && scope.has_read_field.get()
 }
 
 /// The fields and functions of `skep_model::template::Context`, with any label.
-struct Trial {
+struct ProbeScope {
     has_read_field: Cell<bool>,
 }
 
-impl Scope for Trial {
+impl Scope for ProbeScope {
     fn field(&self, path: &[String]) -> Result<Value, String> {
         let names: Vec<&str> = path.iter().map(String::as_str).collect();
         let value = match names[..] {

@@ -15,7 +15,7 @@ fn sometimes(path: &str) -> &str {
 }
 
 #[test]
-fn a_canary_that_fails_more_often_is_taken_back_by_the_next_leader() {
+fn a_canary_that_fails_more_often_is_rolled_back_by_the_next_leader() {
     let Some(swarm) = Swarm::of(Lab::swarm(3, 0)) else { return };
     swarm.deploy("canaries", &[ECHO]);
     let tasks = || swarm.sh("docker service ps -q -f desired-state=running app_web | sort").ok();

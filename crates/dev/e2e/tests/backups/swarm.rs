@@ -92,7 +92,7 @@ impl Swarm {
 
     #[track_caller]
     pub(crate) fn await_upkeep(&self, volume: &str) {
-        self.await_record(volume, "a trial restore", |record| {
+        self.await_record(volume, "a test restore", |record| {
             record["TriedAt"].as_str().is_some_and(|at| !at.is_empty())
         });
     }

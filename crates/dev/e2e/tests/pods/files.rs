@@ -41,7 +41,7 @@ fn a_stack_with_a_sidecar_loses_no_request_to_updates_and_an_unready_task_gets_n
 }
 
 #[test]
-fn a_deploy_is_taken_back_if_a_sidecar_crashes() {
+fn a_deploy_is_rolled_back_if_a_sidecar_crashes() {
     let Some(shell) = swarm(0) else { return };
     let deploy = "skep deploy -p app 2>&1";
     shell.sh(&format!("sed 's/replicas: 2/replicas: 1/' $EXAMPLES/sidecar.yaml >compose.yaml; {deploy}")).ok();

@@ -27,7 +27,7 @@ pub(crate) fn new_program() -> PathBuf {
 }
 
 /// Whether a manager's state has the format of this build.
-pub(crate) fn is_migrated(lab: &Lab, manager: usize) -> bool {
+pub(crate) fn is_converted(lab: &Lab, manager: usize) -> bool {
     let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
     log.expect("a daemon's log").contains("state format 3 is in use")
 }

@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::hosts::{DECEMBER, NOVEMBER, SECOND, Upgrade, is_migrated, load_on_all_hosts, new_program, released};
+use crate::hosts::{DECEMBER, NOVEMBER, SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
 
 /// Makes one of everything, with the program `$MAKER`.
 const MAKE: &str = r#"skep() { "$MAKER" "$@"; }
@@ -84,7 +84,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
     // The worker comes last here, so that new managers run for a while with the old forms.
     let leader = lab.await_leader(1);
     for node in (1..=3).filter(|node| *node != leader).chain([leader, 4]) {
-        assert!(!is_migrated(lab, 1), "migrated before node{node} was upgraded");
+        assert!(!is_converted(lab, 1), "converted before node{node} was upgraded");
         if node == 4 {
             let refusal = shell.sh(DEPLOY).fails("node4");
             assert!(refusal.contains("upgrade"), "{refusal}");
@@ -105,7 +105,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
         shell.change(&format!("docker service update -d --label-add skep.http=web.test,after{node}.test web"));
         shell.soon(&format!("TO=$NODE4 get https://after{node}.test"), "Hostname");
     }
-    eventually(LATER, "all managers have migrated", || (1..=3).all(|manager| is_migrated(lab, manager)));
+    eventually(LATER, "all managers have converted the state", || (1..=3).all(|manager| is_converted(lab, manager)));
     (1..=3).for_each(|manager| check_everything(&shell, manager, &fingerprint));
     let (answered, lost) = load.so_far();
     assert!(lost.is_empty() && answered > 100, "{answered} answered, lost: {lost:?}");
@@ -130,12 +130,12 @@ fn restore(release: &str, fill: impl FnOnce(&mut Shell)) -> Option<(Shell, Upgra
     shell.sh("$OLD swarm backup swarm.backup; docker swarm leave --force").ok();
     hosts.install(&shell.lab, 1, &new_program());
     shell.sh("skep swarm restore --advertise-addr $NODE1 swarm.backup").ok();
-    eventually(LATER, "the restored swarm is migrated", || is_migrated(&shell.lab, 1));
+    eventually(LATER, "the restored swarm is converted", || is_converted(&shell.lab, 1));
     Some((shell, hosts))
 }
 
 #[test]
-fn a_backup_with_hidden_secrets_is_restored_and_migrated() {
+fn a_backup_with_hidden_secrets_is_restored_and_converted() {
     let mut fingerprint = String::new();
     let Some((shell, _hosts)) = restore(DECEMBER, |shell| fingerprint = make_everything(shell, &released(DECEMBER)))
     else {
@@ -146,7 +146,7 @@ fn a_backup_with_hidden_secrets_is_restored_and_migrated() {
 }
 
 #[test]
-fn a_backup_with_resources_and_a_stack_is_restored_and_migrated() {
+fn a_backup_with_resources_and_a_stack_is_restored_and_converted() {
     let mut fingerprint = String::new();
     let fill = |shell: &mut Shell| {
         fingerprint = make_everything(shell, &released(SECOND));
@@ -158,7 +158,7 @@ fn a_backup_with_resources_and_a_stack_is_restored_and_migrated() {
 }
 
 #[test]
-fn a_backup_of_the_first_release_is_restored_and_migrated() {
+fn a_backup_of_the_first_release_is_restored_and_converted() {
     let fill = |shell: &mut Shell| {
         shell.sh("echo kept | docker config create settings -").ok();
         shell

@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::hosts::{SECOND, Upgrade, is_migrated, load_on_all_hosts, new_program, released};
+use crate::hosts::{SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
 
 const COMPOSE: &str = r#"
 name: shop
@@ -77,7 +77,7 @@ fn folders_that_a_release_has_seeded_are_upgraded_without_a_changed_file() {
         assert_eq!((containers(), run(FILES)), (before, files.clone()), "after the upgrade of node{node}");
         restart_tasks();
     }
-    eventually(LATER, "the swarm is migrated", || is_migrated(lab, 1));
+    eventually(LATER, "the swarm is converted", || is_converted(lab, 1));
     shell.soon("skep service explain shop_app", &leftover);
 
     keeps_files("deploy");
@@ -120,13 +120,13 @@ fn deploys_and_moves_of_volumes_work_at_every_step_of_an_upgrade_under_load() {
     // The worker comes last, so the volume moves between the releases in both directions, under both leaders.
     let leader = lab.await_leader(1);
     for node in (1..=3).filter(|node| *node != leader).chain([leader, 4]) {
-        assert!(!is_migrated(lab, 1), "migrated before node{node} was upgraded");
+        assert!(!is_converted(lab, 1), "converted before node{node} was upgraded");
         hosts.upgrade(lab, node);
         move_to(node);
         move_to(4);
         shell.sh(&format!("STEP=old{node} $OLD deploy --monitor 0s; STEP=new{node} skep deploy --monitor 0s")).ok();
     }
-    eventually(LATER, "all managers have migrated", || (1..=3).all(|manager| is_migrated(lab, manager)));
+    eventually(LATER, "all managers have converted the state", || (1..=3).all(|manager| is_converted(lab, manager)));
     move_to(1);
     let (answered, lost) = load.so_far();
     assert!(lost.is_empty() && answered > 100, "{answered} answered, lost: {lost:?}");

@@ -1,4 +1,4 @@
-//! The managers' chores beside tasks: certificates for routes, samples, alerts, and the migration of the state. They
+//! The managers' chores beside tasks: certificates for routes, samples, alerts, and the conversion of the state. They
 //! run in some of the random worlds, and have dice of their own.
 
 mod certificates;
@@ -51,7 +51,7 @@ impl Chores {
             3..7 => route(HTTP_LABEL, |name| format!("{name}.org")),
             7 => route(EAST_WEST_LABEL, |_| "80".to_owned()),
             8..11 => Some(Wish::Token { name: format!("token{}", self.dice.below(3)) }),
-            11 if !view.is_migrated() => Some(Wish::Migrate),
+            11 if !view.is_converted() => Some(Wish::Convert),
             _ => None,
         }
     }

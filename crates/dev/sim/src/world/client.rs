@@ -125,8 +125,8 @@ pub(crate) enum Wish {
     Token {
         name: String,
     },
-    /// The leader's migration, after the last host was upgraded.
-    Migrate,
+    /// The leader's conversion, after the last host was upgraded.
+    Convert,
     /// An attachment of a container, whose changes are decided already.
     Place,
 }
@@ -448,7 +448,7 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::RunNow { name } => format!("run {name} now"),
         Wish::Promote { name } => format!("promote the canary of {name}"),
         Wish::Token { name } => format!("create {name}"),
-        Wish::Migrate => "migrate the state".into(),
+        Wish::Convert => "convert the state".into(),
         Wish::Place => "a container's place".into(),
     }
 }

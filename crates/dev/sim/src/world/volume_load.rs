@@ -100,8 +100,8 @@ impl World {
         let volumes: Vec<String> = view.all::<Volume>().map(|volume| volume.name.to_owned()).collect();
         let (service, volume) = (dice.pick(&services).cloned(), dice.pick(&volumes).cloned());
         let host = HostId(dice.below(hosts));
-        if !view.is_migrated() && service.is_some() && dice.percent(20) {
-            return Wish::Migrate;
+        if !view.is_converted() && service.is_some() && dice.percent(20) {
+            return Wish::Convert;
         }
         match (dice.below(100), service, volume) {
             (0..14, Some(_), _) => Wish::Availability { host, availability: Availability::Drain },

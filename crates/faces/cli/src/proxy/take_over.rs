@@ -89,8 +89,9 @@ impl TakeOver {
         }
         let mut traefik = installation::find(api, self.name.as_deref(), self.node.as_deref()).await?;
         let plan = decide(api, &mut traefik, &present).await?;
-        let trial = Import { settings: plan.settings.clone(), files: plan.files(), dry_run: true, ..Import::default() };
-        let preview: ProxyStatus = decode(&api.post("/skep/proxy/import", &trial).await?)?;
+        let rehearsal =
+            Import { settings: plan.settings.clone(), files: plan.files(), dry_run: true, ..Import::default() };
+        let preview: ProxyStatus = decode(&api.post("/skep/proxy/import", &rehearsal).await?)?;
         let shown = Shown { report: &plan.report, routers: &preview.routers, problems: &preview.warnings };
         self.format.report(&shown, || shown.print())?;
         if self.dry_run {

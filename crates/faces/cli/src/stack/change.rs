@@ -263,7 +263,7 @@ mod tests {
         assert!(matches!(result, Ok(DeployReply { revision: 7, .. })));
         assert_eq!(asked, ["deploy?basis=old", "deploy?basis=old", "plan", "deploy?basis=new"]);
 
-        // It may have failed and been taken back meanwhile, so it must not be deployed again.
+        // It may have failed and been rolled back meanwhile, so it must not be deployed again.
         let changed = (200, r#"{"Revision":8}"#);
         let (result, asked) = submit(vec![LOST, CHANGED_SINCE, changed, changed]).await;
         assert!(matches!(result, Err(Miss::Unknown(_))) && asked.len() == 3);

@@ -25,7 +25,7 @@ pub(crate) const DEPLOY_ABOUT: &str = "\
 Deploy a Compose project on the swarm, whole or not at all
 
 It reads the files as `docker compose up` does, builds the images on the daemon, prints the plan, and waits until all \
-tasks are new and healthy. If a service fails, the swarm takes the whole stack back. The swarm's leader does the work: \
+tasks are new and healthy. If a service fails, the swarm rolls the whole stack back. The swarm's leader does the work: \
 Ctrl-C only stops watching.";
 
 pub(crate) const DEPLOY_EXAMPLES: &str = "\
@@ -52,7 +52,7 @@ pub struct Deploy {
 
 #[derive(Args)]
 pub struct DeployFlags {
-    /// After a failure, also take back services whose new version has run on a volume
+    /// After a failure, also roll back services whose new version has run on a volume
     #[arg(long)]
     rollback_writers: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis

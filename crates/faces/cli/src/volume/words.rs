@@ -213,7 +213,7 @@ fn backup_facts(title: &'static str, backup: &BackupRow) -> [Fact; 6] {
         ("Last backup", last_good.collect()),
         ("Next backup", when(&backup.next_due)),
         ("Failed backup", backup.failure.iter().map(failure).collect()),
-        ("Trial restore", when(&backup.tried_at)),
+        ("Test restore", when(&backup.tried_at)),
         ("Failed upkeep", backup.upkeep_failure.iter().map(failure).collect()),
     ]
 }
@@ -326,6 +326,6 @@ mod tests {
         ] {
             assert!(lines.iter().any(|line| line == wanted), "{lines:#?}");
         }
-        assert!(!lines.iter().any(|line| line.starts_with("Trial restore")));
+        assert!(!lines.iter().any(|line| line.starts_with("Test restore")));
     }
 }

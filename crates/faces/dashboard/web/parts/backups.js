@@ -41,7 +41,7 @@ export const backupState = ({ Failing, Summary, Schedule, NextDue, LastGood, Fai
       LastGood &&
       `${date(LastGood.Moment)}, snapshot ${shortId(LastGood)} (${LastGood.Consistency}, ${bytes(LastGood.Bytes)})`,
     "Failed backup": describeFailure(Failure),
-    "Trial restore": date(TriedAt),
+    "Test restore": date(TriedAt),
     "Failed upkeep": describeFailure(UpkeepFailure),
   }),
 ];

@@ -47,7 +47,7 @@ pub(super) fn reap_inherited_children() {
 
 /// Confirms an upgrade once this host is back in its swarm.
 pub(super) async fn confirm(installer: Arc<Installer>, node: Node) {
-    while installer.is_on_trial() {
+    while installer.is_unconfirmed() {
         if node.is_connected() {
             if let Err(error) = installer.confirm().await {
                 tracing::error!(%error, "cannot confirm the upgrade: the old program will be put back");

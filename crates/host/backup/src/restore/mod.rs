@@ -1,4 +1,4 @@
-//! Restores and trial restores.
+//! Restores and test restores.
 //!
 //! rustic_core's own restore holds a plan of all files and 20 packs in memory, panics when a disk is full, and only
 //! logs an owner that it could not set. So `tree.rs` walks the snapshot and creates the entries, `content.rs` fetches
@@ -36,7 +36,7 @@ pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Outc
     Ok(Outcome::Restored { snapshot })
 }
 
-/// Writes only if half of the disk's room stays free, since nobody has asked for a trial.
+/// Writes only if half of the disk's room stays free, since nobody has asked for a test restore.
 pub(crate) fn verify(session: &Session, id: &str, scratch: Option<&Path>) -> Result<Outcome> {
     let _lock = Lock::take_for_reading(session)?;
     let file = session.snapshot(id)?;

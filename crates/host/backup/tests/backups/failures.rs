@@ -161,7 +161,7 @@ fn an_interrupted_creation_is_finished_but_a_used_repository_is_not_created_agai
 }
 
 #[test]
-fn damage_fails_the_trial_and_the_restore_and_stops_retention() {
+fn damage_fails_the_test_restore_and_the_restore_and_stops_retention() {
     let fixture = Fixture::new();
     first_backup(&fixture);
     let newest = fixture.back_up().unwrap();

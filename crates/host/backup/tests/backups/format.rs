@@ -149,7 +149,7 @@ fn stored_snapshot(fixture: &Fixture, id: &str) -> serde_json::Value {
 }
 
 #[test]
-fn a_trial_writes_only_to_a_disk_with_twice_the_room_and_holes_need_none() {
+fn a_test_restore_writes_only_to_a_disk_with_twice_the_room_and_holes_need_none() {
     let mut fixture = Fixture::new();
     fixture.write("file", noise(300_000));
     fs::File::create(fixture.path("volume/hole")).unwrap().set_len(SPARSE_BYTES).unwrap();
@@ -159,7 +159,7 @@ fn a_trial_writes_only_to_a_disk_with_twice_the_room_and_holes_need_none() {
     for (size, was_written) in [("700k", true), ("500k", false)] {
         fixture.mount(&fixture.path("disk"), size);
         assert_eq!(fixture.verify(&snapshot, Some("disk/trial")), verified(was_written));
-        assert_eq!(fs::read_dir(fixture.path("disk")).unwrap().count(), 0, "the trial left files");
+        assert_eq!(fs::read_dir(fixture.path("disk")).unwrap().count(), 0, "the test restore left files");
     }
     assert_same(&fixture.path("volume"), &fixture.restore(&snapshot, "disk/restored").unwrap());
 }

@@ -54,7 +54,7 @@ fn a_name_gets_the_tag_latest_unless_it_is_pushed_by_digest() {
 
 #[test]
 fn an_image_has_dockers_media_types_unless_it_needs_those_of_oci() {
-    let is_docker = |flag, has_provenance| bundle_options(&output(flag), has_provenance).prefers_docker_types;
+    let is_docker = |flag, has_provenance| artifact_options(&output(flag), has_provenance).prefers_docker_types;
     assert!(is_docker("image", false) && is_docker("docker", false) && is_docker("oci,oci-mediatypes=False", false));
     for flag in ["oci", "image,annotation.a=b", "image,oci-mediatypes=true"] {
         assert!(!is_docker(flag, false), "{flag}");
@@ -64,7 +64,7 @@ fn an_image_has_dockers_media_types_unless_it_needs_those_of_oci() {
 
 #[test]
 fn an_annotation_goes_to_the_manifest_unless_it_names_the_index() {
-    let options = bundle_options(&output("image,annotation.org.a=1,annotation-index.org.b=2"), false);
+    let options = artifact_options(&output("image,annotation.org.a=1,annotation-index.org.b=2"), false);
     assert_eq!(json!(options.manifest_annotations), json!({ "org.a": "1" }));
     assert_eq!(json!(options.index_annotations), json!({ "org.b": "2" }));
 }

@@ -303,7 +303,7 @@ impl Engine {
         });
         let privileged = host.privileged || config.privileged;
         let capabilities = self.run_capabilities(record, privileged)?;
-        let bundle = self.bundle(&record.id);
+        let bundle = self.oci_bundle(&record.id);
         let path = bundle.join(format!("exec-{}.json", exec.id));
         let text = serde_json::to_vec(&process)
             .map_err(|e| EngineError::Internal(format!("failed to encode the process spec: {e}")))?;

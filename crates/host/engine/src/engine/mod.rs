@@ -264,7 +264,7 @@ impl Engine {
         Cgroup::new(&self.inner.features, &self.cgroup_path(record))
     }
 
-    fn bundle(&self, id: &ContainerId) -> PathBuf {
+    fn oci_bundle(&self, id: &ContainerId) -> PathBuf {
         self.inner.config.exec_root.join("bundles").join(id.as_str())
     }
 

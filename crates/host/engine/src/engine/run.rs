@@ -129,7 +129,7 @@ impl Engine {
 
     fn open_spool(&self, container: &Container, stream: StdStream) -> Option<Spool> {
         let name = if stream == StdStream::Stderr { "stderr.spool" } else { "stdout.spool" };
-        let path = self.bundle(&container.id).join(name);
+        let path = self.oci_bundle(&container.id).join(name);
         let mut log = locked(&container.log);
         let opened = Spool::open(&path, stream, log.as_mut()?, clock::now());
         opened
@@ -255,7 +255,7 @@ impl Engine {
             }
         }
         let merged = container.dir.join("merged");
-        let bundle = self.bundle(&record.id);
+        let bundle = self.oci_bundle(&record.id);
         let state = crate::supervisor::state_root(&self.inner.config.exec_root).join(record.id.as_str());
         let cgroup = self.cgroup(&record);
         let local = try_blocking(move || {

@@ -185,7 +185,7 @@ impl Engine {
         let launched = connection.launch(launch).await;
         // The container has its own copy of these mounts. If each container added some to the host's mount table, all
         // would get slower.
-        let bundle = self.bundle(&record.id);
+        let bundle = self.oci_bundle(&record.id);
         self.inner
             .tasks
             .spawn_blocking(move || BUNDLE_MOUNTS.iter().for_each(|name| rootfs::unmount(&bundle.join(name))));
@@ -222,7 +222,7 @@ impl Engine {
         match mount.kind.as_str() {
             "tmpfs" => Ok(SpecMount::tmpfs(&mount.destination, &mount.mode)),
             "image" => {
-                let root = self.bundle(&record.id).join(IMAGE);
+                let root = self.oci_bundle(&record.id).join(IMAGE);
                 self.mount_image(record, mount, root.clone()).await?;
                 let source = self.subpath(record, mount, root.clone()).await;
                 skep_os::blocking(move || rootfs::unmount(&root)).await;
@@ -268,7 +268,7 @@ impl Engine {
 
     /// Binds a part of a volume at a place where no container can change the path to it.
     async fn subpath(&self, record: &ContainerRecord, mount: &MountRecord, volume: PathBuf) -> Result<PathBuf> {
-        let folder = self.bundle(&record.id).join(SUBPATHS);
+        let folder = self.oci_bundle(&record.id).join(SUBPATHS);
         let name = record.mounts.iter().take_while(|other| other.destination != mount.destination).count().to_string();
         let subpath = mount.subpath.clone();
         let links = if mount.kind == "volume" { rootfs::Links::Beneath } else { rootfs::Links::InRoot };
@@ -364,7 +364,7 @@ impl Engine {
     }
 }
 
-/// Mounts below a container's bundle, which exist only while it starts.
+/// Mounts below a container's OCI bundle, which exist only while it starts.
 const CGROUP_VIEW: &str = "cgroup";
 const SUBPATHS: &str = "subpaths";
 const IMAGE: &str = "image";
@@ -474,7 +474,7 @@ impl Preparation {
         edits.set_variables(&mut env);
         let capabilities = self.engine.run_capabilities(&record, host.privileged)?;
         let mut security = self.security(capabilities)?;
-        let bundle = self.engine.bundle(&record.id);
+        let bundle = self.engine.oci_bundle(&record.id);
         let parent = self.engine.cgroup_parent_of(&record);
         crate::cgroup::keep_parent(&self.engine.inner.features, &parent)
             .map_err(EngineError::file("failed to create the control group", &parent))?;

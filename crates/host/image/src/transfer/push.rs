@@ -16,8 +16,8 @@ use skep_outbound::retry::is_temporary;
 use tokio_util::io::ReaderStream;
 
 use super::PROGRESS_INTERVAL;
+use crate::artifact::Artifact;
 use crate::boxed;
-use crate::bundle::Bundle;
 use crate::compress::Compression;
 use crate::id::{DiffId, Digest};
 use crate::progress::{Progress, ProgressSender};
@@ -52,27 +52,27 @@ impl ImageStore {
 
     /// Pushes the result of a build. Without a tag in `name`, the registry knows it only by its digest.
     #[boxed]
-    pub async fn push_bundle(
+    pub async fn push_artifact(
         &self,
-        bundle: &Bundle,
+        artifact: &Artifact,
         name: &Reference,
         auth: Option<RegistryAuth>,
         progress: ProgressSender,
     ) -> Result<()> {
         let session = Session::open(&self.inner.registries.settings(), name, auth.as_ref(), "pull,push").await?;
         let layers: FuturesUnordered<_> =
-            bundle.layers.keys().map(|id| self.push_layer(&session, id, &progress)).collect();
+            artifact.layers.keys().map(|id| self.push_layer(&session, id, &progress)).collect();
         layers.try_collect::<Vec<_>>().await?;
-        for blob in &bundle.blobs {
+        for blob in &artifact.blobs {
             push_bytes(&session, blob).await?;
         }
-        for (descriptor, bytes) in &bundle.manifests {
-            let tag = name.tag.as_deref().filter(|_| descriptor == bundle.top());
+        for (descriptor, bytes) in &artifact.manifests {
+            let tag = name.tag.as_deref().filter(|_| descriptor == artifact.top());
             push_manifest(&session, tag.unwrap_or(descriptor.digest.as_str()), &descriptor.media_type, bytes).await?;
         }
         self.change(|state| {
-            if let Some(stored) = bundle.images.iter().find(|image| state.image(&image.config.digest).is_some()) {
-                state.name(digest_key(name, &bundle.top().digest), stored.config.digest.clone(), now());
+            if let Some(stored) = artifact.images.iter().find(|image| state.image(&image.config.digest).is_some()) {
+                state.name(digest_key(name, &artifact.top().digest), stored.config.digest.clone(), now());
             }
         })
         .await

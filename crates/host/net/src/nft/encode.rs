@@ -90,7 +90,7 @@ pub fn removal(family: Family, name: &str) -> Batch {
 }
 
 /// Returns the messages that create a table with these flags and remove it again.
-pub(super) fn trial(name: &str, flags: u32) -> Batch {
+pub(super) fn probe(name: &str, flags: u32) -> Batch {
     let mut encoder = Encoder::new(Family::Ip, name);
     encoder.new_table(flags);
     encoder.remove_table();

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
-use super::encode::{Batch, OWNER_PERSIST, message, trial};
+use super::encode::{Batch, OWNER_PERSIST, message, probe};
 use super::wire::{self, Message, NLM_F_DUMP, PREAMBLE, Writer};
 use super::{Family, Ownership, Table, difference};
 
@@ -159,7 +159,7 @@ impl NftSocket {
         // With a fixed name, a container's own table could cause a refusal that would count for all containers.
         let name = format!("skep-trial-{:016x}", rand::random::<u64>());
         let sent = self.sent;
-        let outcome = self.send(&trial(&name, flags));
+        let outcome = self.send(&probe(&name, flags));
         self.sent = sent;
         match outcome {
             Ok(()) => Ok(true),

@@ -320,7 +320,7 @@ fn a_refused_table_of_a_thousand_services_reports_the_refusal_and_the_socket_wor
 }
 
 #[test]
-fn a_trial_of_table_flags_tells_whether_the_kernel_knows_them_and_leaves_nothing() {
+fn a_probe_of_table_flags_tells_whether_the_kernel_knows_them_and_leaves_nothing() {
     let netns = namespace();
     let mut socket = NftSocket::open(&netns).unwrap();
     assert!(socket.knows_table_flags(0).unwrap());

@@ -97,8 +97,8 @@ async fn a_router_that_asks_for_client_certificates_cannot_be_reached_without_on
         let stream = host.handshake(server_name, config).await.ok()?;
         Some(Client::over(stream).await.get("bank").await.ok()?.status)
     };
-    let presenting = |bundle: &str| {
-        let key = SingleCertAndKey::from(pem::key(bundle).unwrap());
+    let presenting = |pem_text: &str| {
+        let key = SingleCertAndKey::from(pem::key(pem_text).unwrap());
         let mut config = AnyServer::unchecked_config();
         config.client_auth_cert_resolver = Arc::new(key);
         config
@@ -139,7 +139,7 @@ async fn an_http_challenge_is_answered_before_any_router() {
 }
 
 #[test]
-fn a_bundle_that_cannot_be_served_is_refused_with_the_reason() {
+fn a_pem_text_that_cannot_be_served_is_refused_with_the_reason() {
     let [own, other] = ["own", "other"].map(issue);
     let chain = pem::public_part(&own);
     let key = own.strip_suffix(chain).unwrap();

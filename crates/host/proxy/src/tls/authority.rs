@@ -31,7 +31,7 @@ pub(super) fn self_signed(parameters: &CertificateParams) -> Result<String, Erro
     Ok(key.serialize_pem() + &parameters.self_signed(&key)?.pem())
 }
 
-/// Returns a self-signed bundle, which is served for names that have no certificate.
+/// Returns the PEM text of a self-signed certificate, which is served for names that have no certificate.
 pub(super) fn placeholder() -> Result<String, Error> {
     self_signed(&parameters("skep default certificate", vec!["skep.invalid".to_owned()], 365)?)
 }

@@ -1,4 +1,4 @@
-//! Reads bundles: a certificate chain and its key in one PEM text.
+//! Reads PEM texts that have a certificate chain and its key.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,20 +29,20 @@ pub(super) fn roots(certificates: impl IntoIterator<Item = CertificateDer<'stati
     Arc::new(store)
 }
 
-pub(crate) fn key(bundle: &str) -> Result<Arc<CertifiedKey>, Error> {
-    let key = PrivateKeyDer::from_pem_slice(&tidy(bundle)).map_err(|_| Error::NoKey)?;
-    Ok(Arc::new(CertifiedKey::new(chain(bundle), rustls::crypto::aws_lc_rs::sign::any_supported_type(&key)?)))
+pub(crate) fn key(pem_text: &str) -> Result<Arc<CertifiedKey>, Error> {
+    let key = PrivateKeyDer::from_pem_slice(&tidy(pem_text)).map_err(|_| Error::NoKey)?;
+    Ok(Arc::new(CertifiedKey::new(chain(pem_text), rustls::crypto::aws_lc_rs::sign::any_supported_type(&key)?)))
 }
 
-/// Fails unless the proxy can serve the bundle.
-pub fn check(bundle: &str) -> Result<(), Error> {
-    describe(bundle)?;
-    key(bundle)?.keys_match().map_err(Error::KeyMismatch)
+/// Fails unless the proxy can serve the PEM text.
+pub fn check(pem_text: &str) -> Result<(), Error> {
+    describe(pem_text)?;
+    key(pem_text)?.keys_match().map_err(Error::KeyMismatch)
 }
 
-/// Returns the names and the validity of a bundle's first certificate. The field `issuer` stays `None`.
-pub fn describe(bundle: &str) -> Result<Validity, Error> {
-    describe_der(chain(bundle).first().ok_or(Error::NoCertificate)?)
+/// Returns the names and the validity of a PEM text's first certificate. The field `issuer` stays `None`.
+pub fn describe(pem_text: &str) -> Result<Validity, Error> {
+    describe_der(chain(pem_text).first().ok_or(Error::NoCertificate)?)
 }
 
 pub(crate) fn describe_der(der: &[u8]) -> Result<Validity, Error> {
@@ -59,7 +59,7 @@ pub(crate) fn describe_der(der: &[u8]) -> Result<Validity, Error> {
     Ok(Validity { names: names.collect(), issuer: None, not_before, not_after })
 }
 
-/// Returns the bundle without its key. Use it only for bundles that the swarm made: it relies on the key coming first.
-pub fn public_part(bundle: &str) -> &str {
-    bundle.find("-----BEGIN CERTIFICATE").map_or("", |start| &bundle[start..])
+/// Returns the PEM text without its key. Use it only for texts that the swarm made, in which the key comes first.
+pub fn public_part(pem_text: &str) -> &str {
+    pem_text.find("-----BEGIN CERTIFICATE").map_or("", |start| &pem_text[start..])
 }

@@ -29,7 +29,7 @@ pub(crate) struct Tls {
     pub(crate) peers: Option<Arc<ServerConfig>>,
     /// Configurations for east-west connections to other proxies, by the domain of the calling service.
     pub(crate) callers: HashMap<String, ClientConfig>,
-    /// Answers to ACME challenges: a text by its path for HTTP-01, a bundle by its host name for TLS-ALPN-01.
+    /// Answers to ACME challenges: a text by its path for HTTP-01, a PEM text by its host name for TLS-ALPN-01.
     pub(crate) challenges: HashMap<String, String>,
 }
 
@@ -171,10 +171,10 @@ fn server(
 }
 
 /// The configuration that answers a TLS-ALPN-01 challenge.
-pub(crate) fn for_challenge(bundle: &str) -> Result<Arc<ServerConfig>, Error> {
+pub(crate) fn for_challenge(pem_text: &str) -> Result<Arc<ServerConfig>, Error> {
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pem::key(bundle)?)));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pem::key(pem_text)?)));
     config.alpn_protocols = vec![ACME_PROTOCOL.into()];
     Ok(Arc::new(config))
 }

@@ -74,7 +74,7 @@ pub(crate) fn update(
     let new = NewBlob { kind, name, labels, data, templating: stored.templating, origin: set_directly(request) };
     changes.push(new.create(request.view, &versions, request.facts.id).change);
     let admitted = request.admit_update(stored.key(), version, changes)?;
-    // A version ends the way back to the older release, so it waits for the workers, as the migration does.
+    // A version ends the way back to the older release, so it waits for the workers, as the conversion does.
     Ok(Admitted { batch: admitted.batch.needing_on_workers(Format::RESOURCES), ..admitted })
 }
 

@@ -57,7 +57,7 @@ fn is_swapping(run: &Stored<'_, BackupRun>) -> bool {
     matches!(run.spec.work, Work::Restore { .. }) && run.status.stage != Stage::Waiting && run.status.parts.is_empty()
 }
 
-/// With the companions that the leader has added, but not the swarm's state, which is saved in every backup.
+/// With the group members that the leader has added, but not the swarm's state, which is saved in every backup.
 fn volumes_of<'a>(run: &Stored<'a, BackupRun>) -> BTreeSet<&'a str> {
     let added = run.status.parts.keys().map(String::as_str).filter(|name| *name != SWARM_STATE);
     run.spec.work.volumes().into_iter().chain(added).collect()
@@ -76,7 +76,7 @@ fn consequence(run: &Stored<'_, BackupRun>) -> String {
     match run.spec.work {
         Work::Backup(_) => format!("The backup of {names} is cancelled."),
         Work::Restore { .. } => format!("The restore of {names} is cancelled, and replaces no data."),
-        Work::Upkeep(_) => format!("The trial restore and the removal of old snapshots of {names} are cancelled."),
+        Work::Upkeep(_) => format!("The test restore and the removal of old snapshots of {names} are cancelled."),
     }
 }
 

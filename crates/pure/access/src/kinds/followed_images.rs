@@ -27,7 +27,7 @@ pub(super) fn pin(
 ) -> Result<Vec<String>> {
     spec.followed_images.clear();
     // The record of pins needs state format 2.
-    if !request.view.is_migrated() {
+    if !request.view.is_converted() {
         return Ok(Vec::new());
     }
     let is_deployed = spec.labels.get(STACK_LABEL).is_some_and(|stack| request.view.get::<Stack>(stack).is_some());

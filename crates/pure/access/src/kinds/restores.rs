@@ -95,7 +95,7 @@ pub(super) fn check_restorable(view: &View, name: &str) -> std::result::Result<(
     Ok(())
 }
 
-/// Asks for the listings: of one volume and then of its companions, or of all, since only snapshots know their stack.
+/// Asks for the listings: of one volume and then of its group, or of all, since only snapshots know their stack.
 fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>> {
     let named = match &wish.selection {
         Selection::Volumes(names) => Vec::from_iter(names.iter().cloned()),
@@ -103,7 +103,7 @@ fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>>
     };
     let Some(listings) = &request.facts.listings else { return Err(Denied::Lacks(Errand::ListSnapshots(named))) };
     let catalog = Catalog::new(listings);
-    let unlisted = catalog.unlisted_companions().into_iter().filter(|name| is_volume_name(name));
+    let unlisted = catalog.unlisted_group_members().into_iter().filter(|name| is_volume_name(name));
     let unlisted = Vec::from_iter(unlisted.map(str::to_owned));
     if !named.is_empty() && wish.new_name.is_empty() && !unlisted.is_empty() {
         return Err(Denied::Lacks(Errand::ListSnapshots(unlisted)));

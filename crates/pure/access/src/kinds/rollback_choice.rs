@@ -14,7 +14,7 @@ pub(super) fn record_chooser(request: &Request<'_>, spec: &mut ServiceSpec, pres
     spec.rollback_chosen_by = match rolling_back_config(spec) {
         None => None,
         // The field needs state format 2.
-        Some(_) if !request.view.is_migrated() => None,
+        Some(_) if !request.view.is_converted() => None,
         Some(_) if is_admin && earlier.is_none() => Some(Chooser::Admin),
         // The other settings decide for how long a failure counts, so an operator who changes one takes over.
         Some(config) if is_admin || earlier == Some(config) => kept,

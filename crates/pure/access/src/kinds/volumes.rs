@@ -239,7 +239,7 @@ pub(super) fn without_move(
 ///
 /// Names the hosts that must be upgraded first.
 pub fn check_has_homes(view: &View) -> Result<()> {
-    if view.is_migrated() {
+    if view.is_converted() {
         return Ok(());
     }
     let counted = view.nodes().filter(|node| node.manager.is_some() || is_up(view, &node.id));

@@ -314,7 +314,7 @@ impl World {
 
     /// Makes a revision, and plays the leader.
     fn revise(&mut self, is_admin: bool, role: &str, stack: &str, intent: &Intent, ending: Ending) -> Option<bool> {
-        let is_new = self.swarm.view().is_migrated() && self.swarm.ask(role, intent).ok()?.reply.revisions[0].is_new;
+        let is_new = self.swarm.view().is_converted() && self.swarm.ask(role, intent).ok()?.reply.revisions[0].is_new;
         let wanted = is_new.then(|| self.swarm.wanted(stack))?;
         let written = match (ending, self.swarm.view().last_good(stack).cloned()) {
             (Ending::Deployed, _) => self.swarm.end_with(stack, &wanted, Outcome::Deployed),
@@ -336,7 +336,7 @@ impl World {
     /// Records the volume's home. A volume with options has none, and an older swarm records none.
     fn settle(&mut self, name: &str) -> Option<()> {
         let volume =
-            self.volumes.get(name).filter(|volume| volume.options.is_empty() && self.swarm.view().is_migrated())?;
+            self.volumes.get(name).filter(|volume| volume.options.is_empty() && self.swarm.view().is_converted())?;
         self.swarm.settle(name, volume.labels.get(STACK_LABEL).map_or("", String::as_str));
         self.swarm.report("n2", |_| ());
         Some(())

@@ -23,7 +23,7 @@ pub(super) fn snapshot(id: &str, second: i64) -> Snapshot {
     }
 }
 
-fn with_companion(mut snapshot: Snapshot, companion: &str) -> Snapshot {
+fn with_group_member(mut snapshot: Snapshot, companion: &str) -> Snapshot {
     snapshot.details.companions.push(companion.into());
     snapshot
 }
@@ -76,10 +76,10 @@ impl Swarm {
 fn with_database() -> Swarm {
     let mut swarm = with_target();
     for second in 1..=3 {
-        swarm.save(DATA, with_companion(snapshot(&format!("d{second}"), second), WAL));
+        swarm.save(DATA, with_group_member(snapshot(&format!("d{second}"), second), WAL));
     }
     for second in 1..=2 {
-        swarm.save(WAL, with_companion(snapshot(&format!("w{second}"), second), DATA));
+        swarm.save(WAL, with_group_member(snapshot(&format!("w{second}"), second), DATA));
     }
     swarm
 }
@@ -103,7 +103,7 @@ fn a_restore_in_place_says_what_it_replaces_and_stops() {
 }
 
 #[test]
-fn companions_are_restored_at_one_moment_or_not_at_all() {
+fn a_group_is_restored_at_one_moment_or_not_at_all() {
     let mut swarm = with_database();
     let (chosen, told) = swarm.restores(&restore(DATA, |_| ()));
     assert_eq!(chosen, "shop_data=d2 shop_wal=w2");
@@ -144,7 +144,7 @@ fn a_new_swarm_restores_each_stack_at_the_newest_moment_that_all_its_volumes_hav
 }
 
 #[test]
-fn a_new_name_is_valid_and_unused_and_takes_no_companions() {
+fn a_new_name_is_valid_and_unused_and_takes_no_group_members() {
     let mut swarm = with_database();
     let named = |name: &str| restore(DATA, |wish| wish.new_name = name.into());
     swarm.report("n2", |report| drop(report.volumes.insert("local".into(), LocalVolume::default())));

@@ -208,8 +208,8 @@ fn the_tag_of_a_failed_release_is_looked_up_again() {
 
 #[test]
 fn the_same_file_is_deployed_again_after_a_revision_that_did_not_end_well() {
-    let taken_back = Outcome::TakenBack { failure: failure(), migrations: Vec::new() };
-    for outcome in [taken_back, Outcome::Interrupted, Outcome::NotRestored { failure: failure(), left: Vec::new() }] {
+    let rolled_back = Outcome::TakenBack { failure: failure(), migrations: Vec::new() };
+    for outcome in [rolled_back, Outcome::Interrupted, Outcome::NotRestored { failure: failure(), left: Vec::new() }] {
         let mut swarm = Swarm::with_shop();
         let good = swarm.wanted("shop");
         swarm.ask(ADMIN, &deploying(shop_with_web("registry.test/web:2"))).unwrap();
@@ -464,7 +464,7 @@ fn an_edit_that_was_decided_before_the_first_deploy_is_decided_again() {
 }
 
 #[test]
-fn only_a_take_back_may_roll_back_a_service_without_that_failure_action() {
+fn only_a_failed_deploy_may_roll_back_a_service_without_that_failure_action() {
     let mut swarm = Swarm::with_shop();
     swarm.ask(ADMIN, &deploying(shop_with_web("registry.test/web:2"))).unwrap();
     swarm.write_services(&swarm.wanted("shop"));

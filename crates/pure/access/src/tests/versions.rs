@@ -44,7 +44,7 @@ impl Swarm {
 }
 
 #[test]
-fn a_changed_file_replaces_only_its_users_and_the_name_follows_a_take_back() {
+fn a_changed_file_replaces_only_its_users_and_the_name_follows_a_rollback() {
     let mut swarm = Swarm::with_shop();
     let good = swarm.wanted("shop");
     let changed = deploying(shop(|wish| _ = wish.secrets.insert("shop_password".into(), content_of("two"))));

@@ -253,7 +253,7 @@ fn a_copy_is_either_promoted_or_deleted() {
 }
 
 #[test]
-fn before_the_migration_the_hosts_to_upgrade_are_named() {
+fn before_the_conversion_the_hosts_to_upgrade_are_named() {
     let mut swarm = Swarm::of_format(Format::FIRST);
     swarm.join("n1");
     let Err(Denied::Rpc { text, .. }) = swarm.ask(ADMIN, &forget()) else { panic!("not refused as too early") };

@@ -13,7 +13,7 @@ use skep_model::plan::Ring;
 use skep_model::shared_map::differences;
 use skep_model::{NodeId, ServiceId, TaskId};
 
-use super::names::{Claim, Names};
+use super::names::{Names, Registration};
 use super::ring::{self, Candidate, fnv};
 
 /// The inputs from which a network's members are derived.
@@ -69,8 +69,8 @@ impl Source<'_> {
     }
 
     /// The ingress network has no names, because Docker hides it from resolvers, too.
-    fn claim(self, make: impl FnOnce() -> Claim) -> Claim {
-        if self.network.spec.ingress { Claim::default() } else { make() }
+    fn registration(self, make: impl FnOnce() -> Registration) -> Registration {
+        if self.network.spec.ingress { Registration::default() } else { make() }
     }
 
     fn vip(self, service: &ServiceRecord) -> Option<Ipv4Addr> {
@@ -101,21 +101,21 @@ impl Members {
 
         // Everything old goes first, since its address may have passed to something new.
         for (id, service) in changed.iter().filter_map(|id| before.services.get_key_value(*id)) {
-            self.names.remove(self.claim_of(source, id, service));
+            self.names.remove(self.registration_of(source, id, service));
             source.vip(service).iter().for_each(|vip| _ = self.balancers.remove(vip));
         }
         left.into_iter().for_each(|(id, task)| self.remove_task(source, id, task));
         came.into_iter().for_each(|(id, task)| self.add_task(source, id, task));
         for (id, service) in changed.iter().filter_map(|id| set.services.get_key_value(*id)) {
-            self.names.add(self.claim_of(source, id, service));
+            self.names.add(self.registration_of(source, id, service));
             if let Some(vip) = source.vip(service) {
                 self.balancers.insert(vip, self.ring(source, id, service, |task| Some(task.address)));
             }
         }
         if before.containers != self.seen.containers {
-            let claim = |container| source.claim(|| Claim::of_container(container));
-            before.containers.iter().for_each(|container| self.names.remove(claim(container)));
-            self.seen.containers.iter().for_each(|container| self.names.add(claim(container)));
+            let registration = |container| source.registration(|| Registration::of_container(container));
+            before.containers.iter().for_each(|container| self.names.remove(registration(container)));
+            self.seen.containers.iter().for_each(|container| self.names.add(registration(container)));
         }
     }
 
@@ -146,20 +146,20 @@ impl Members {
         ring::ring(&Vec::from_iter(candidates), service.traffic.by_client, place)
     }
 
-    fn claim_of(&self, source: Source<'_>, id: &ServiceId, service: &ServiceRecord) -> Claim {
+    fn registration_of(&self, source: Source<'_>, id: &ServiceId, service: &ServiceRecord) -> Registration {
         let tasks = Vec::from_iter(self.tasks_of(id).map(|(_, task)| task));
-        source.claim(|| Claim::of_service(&service.name, source.vip(service), &tasks))
+        source.registration(|| Registration::of_service(&service.name, source.vip(service), &tasks))
     }
 
     fn add_task(&mut self, source: Source<'_>, id: &TaskId, task: &Arc<EndpointRecord>) {
-        self.names.add(source.claim(|| Claim::of_task(id, task)));
+        self.names.add(source.registration(|| Registration::of_task(id, task)));
         self.nodes.insert(task.address, task.node_id.clone());
         let tasks = self.tasks.entry(task.service_id.clone()).or_default();
         tasks.insert(tasks.partition_point(|(other, _)| other < id), (id.clone(), task.clone()));
     }
 
     fn remove_task(&mut self, source: Source<'_>, id: &TaskId, task: &EndpointRecord) {
-        self.names.remove(source.claim(|| Claim::of_task(id, task)));
+        self.names.remove(source.registration(|| Registration::of_task(id, task)));
         self.nodes.remove(&task.address);
         let Some(tasks) = self.tasks.get_mut(&task.service_id) else { return };
         if let Ok(position) = tasks.binary_search_by_key(&id, |(other, _)| other) {

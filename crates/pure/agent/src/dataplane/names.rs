@@ -1,4 +1,4 @@
-//! The DNS names on a network, which services, tasks and containers claim and give up one by one.
+//! The DNS names on a network, which services, tasks and containers register and give up one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -19,7 +19,7 @@ enum Kind {
 
 /// The names of one service, task or container.
 #[derive(Default, PartialEq)]
-pub(super) struct Claim {
+pub(super) struct Registration {
     names: Vec<(String, Answer)>,
     /// For queries by address.
     reverse: Option<(Ipv4Addr, String)>,
@@ -27,38 +27,39 @@ pub(super) struct Claim {
 
 type Answer = (Kind, Vec<Ipv4Addr>);
 
-impl Claim {
+impl Registration {
     pub(super) fn of_service(name: &String, vip: Option<Ipv4Addr>, tasks: &[&EndpointRecord]) -> Self {
-        let mut claim = Self { names: Vec::new(), reverse: vip.map(|vip| (vip, name.clone())) };
+        let mut registration = Self { names: Vec::new(), reverse: vip.map(|vip| (vip, name.clone())) };
         if vip.is_none() && tasks.is_empty() {
-            return claim;
+            return registration;
         }
         let serving = Vec::from_iter(tasks.iter().filter(|task| task.serving).map(|task| task.address));
         for name in BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.aliases).chain([name])) {
             // The name is known even if no task serves. The answer is empty then, and the query does not go outside.
-            claim.add(name, Kind::Service, if vip.is_some() { vip.as_slice() } else { &serving });
-            claim.add(&format!("tasks.{name}"), Kind::Service, &serving);
+            registration.add(name, Kind::Service, if vip.is_some() { vip.as_slice() } else { &serving });
+            registration.add(&format!("tasks.{name}"), Kind::Service, &serving);
         }
-        claim
+        registration
     }
 
     /// A stopping task keeps its own name, for clients that are still connected.
     pub(super) fn of_task(id: &TaskId, task: &EndpointRecord) -> Self {
-        let mut claim = Self { names: Vec::new(), reverse: Some((task.address, task.task_name.clone())) };
-        claim.add(&task.task_name, Kind::Container, &[task.address]);
-        claim.add(id.as_str(), Kind::Container, &[task.address]);
+        let mut registration = Self { names: Vec::new(), reverse: Some((task.address, task.task_name.clone())) };
+        registration.add(&task.task_name, Kind::Container, &[task.address]);
+        registration.add(id.as_str(), Kind::Container, &[task.address]);
         if !task.hostname.is_empty() {
-            claim.add(&task.hostname, Kind::Hostname, &[task.address]);
+            registration.add(&task.hostname, Kind::Hostname, &[task.address]);
         }
-        claim
+        registration
     }
 
     pub(super) fn of_container(container: &Attachment) -> Self {
-        let mut claim = Self { names: Vec::new(), reverse: container.address.zip(container.names.first().cloned()) };
+        let mut registration =
+            Self { names: Vec::new(), reverse: container.address.zip(container.names.first().cloned()) };
         if let Some(address) = container.address {
-            container.names.iter().for_each(|name| claim.add(name, Kind::Container, &[address]));
+            container.names.iter().for_each(|name| registration.add(name, Kind::Container, &[address]));
         }
-        claim
+        registration
     }
 
     fn add(&mut self, name: &str, kind: Kind, addresses: &[Ipv4Addr]) {
@@ -80,26 +81,26 @@ impl Names {
         Self { dual_stack, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, claim: Claim) {
-        for (name, answer) in claim.names {
+    pub(super) fn add(&mut self, registration: Registration) {
+        for (name, answer) in registration.names {
             self.answers.entry(name.clone()).or_insert_with(|| Vec::with_capacity(1)).push(answer);
             self.stale.insert(name);
         }
-        if let Some((address, name)) = claim.reverse {
+        if let Some((address, name)) = registration.reverse {
             let names = self.zone.addresses.entry(address).or_default();
             names.insert(names.partition_point(|other| *other < name), name);
             self.zone.ipv6.extend(self.dual_stack.map(|dual| (address, dual.ipv6(address))));
         }
     }
 
-    pub(super) fn remove(&mut self, claim: Claim) {
-        for (name, answer) in claim.names {
+    pub(super) fn remove(&mut self, registration: Registration) {
+        for (name, answer) in registration.names {
             if self.answers.get_mut(&name).is_some_and(|answers| remove_one(answers, &answer).is_empty()) {
                 self.answers.remove(&name);
             }
             self.stale.insert(name);
         }
-        if let Some((address, name)) = claim.reverse
+        if let Some((address, name)) = registration.reverse
             && self.zone.addresses.get_mut(&address).is_some_and(|names| remove_one(names, &name).is_empty())
         {
             self.zone.addresses.remove(&address);

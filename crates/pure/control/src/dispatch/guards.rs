@@ -12,8 +12,8 @@ use skep_model::{Labels, NodeId};
 use skep_store::{Event, Object, SlotKey, View};
 
 use super::absences::Absences;
-use crate::claim::{Claim, predecessors, starts_first};
 use crate::fit::may_move;
+use crate::only_writer::{OnlyWriter, predecessors, starts_first};
 
 /// Adds the guards of the tasks in `set`, and names those that may start beside an earlier task.
 pub(super) fn add_guards(view: &View, absences: Option<&Absences>, set: &mut AssignmentSet) {
@@ -33,13 +33,13 @@ pub(super) fn may_change_guards(event: &Event) -> bool {
     match &event.object {
         Object::Task(old, new) => {
             let state = |task: &Option<Arc<Task>>| {
-                let task = task.as_ref().filter(|task| may_have_claim(&task.spec, &task.service_labels))?;
+                let task = task.as_ref().filter(|task| may_be_only_writer(&task.spec, &task.service_labels))?;
                 Some((task.is_wanted(), task.status.state >= TaskState::Starting, task.status.state.is_terminal()))
             };
             state(old) != state(new)
         }
         Object::Service(Some(old), Some(new)) => {
-            let may_have_guards = [old, new].iter().any(|s| may_have_claim(&s.spec.task, &s.spec.labels));
+            let may_have_guards = [old, new].iter().any(|s| may_be_only_writer(&s.spec.task, &s.spec.labels));
             starts_first(old) != starts_first(new) || (may_have_guards && old.spec != new.spec)
         }
         Object::Node(Some(old), Some(new)) => {
@@ -56,12 +56,12 @@ pub(super) fn may_change_guards(event: &Event) -> bool {
     }
 }
 
-fn may_have_claim(template: &TaskSpec, labels: &Labels) -> bool {
+fn may_be_only_writer(template: &TaskSpec, labels: &Labels) -> bool {
     written_by(template).next().is_some() || labels.contains_key(FAILOVER_DELAY_LABEL)
 }
 
 fn guard(view: &View, absences: Option<&Absences>, service: &Service, task: &Task) -> Option<Guard> {
-    let Claim { delay, is_shared } = Claim::of(view, service, task)?;
+    let OnlyWriter { delay, is_shared } = OnlyWriter::of(view, service, task)?;
     let (node, key) = (task.node_id.as_ref()?, SlotKey::of(task)?);
     let runs_elsewhere =
         |other: &Task| other.is_live() && other.node_id != task.node_id && other.status.state >= TaskState::Starting;
@@ -91,7 +91,8 @@ fn predecessor(view: &View, absences: Option<&Absences>, service: &Service, task
         return Predecessor::Ended;
     }
     let state = |old: &Task| {
-        let claim = Claim::of(view, service, old).filter(|claim| !claim.is_shared && old.stop_after().is_none())?;
+        let writer =
+            OnlyWriter::of(view, service, old).filter(|writer| !writer.is_shared && old.stop_after().is_none())?;
         let node = old.node_id.as_ref().filter(|_| old.node_id != task.node_id)?;
         let since = match (old.status.state, view.node(node)) {
             (TaskState::Orphaned, None) => old.status.at,
@@ -100,8 +101,8 @@ fn predecessor(view: &View, absences: Option<&Absences>, service: &Service, task
             (_, _) => return Some(Predecessor::Stopping),
         };
         // A later task of the slot need not wait again. Twice the delay, because clocks may differ.
-        let is_later = task.meta.created_at >= since.plus(claim.delay * 2);
-        let is_over = is_later && absences.is_none_or(|absences| absences.of(node) >= claim.delay);
+        let is_later = task.meta.created_at >= since.plus(writer.delay * 2);
+        let is_over = is_later && absences.is_none_or(|absences| absences.of(node) >= writer.delay);
         (!is_over).then_some(Predecessor::Away(since))
     };
     predecessors(view, service, key).into_iter().filter_map(|old| state(old)).max().unwrap_or_default()

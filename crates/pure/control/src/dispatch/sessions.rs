@@ -285,7 +285,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let session = Session {
             id,
             address: opening.address,
-            unrecorded: (!view.is_migrated()).then(|| Box::new(opening.description.clone())),
+            unrecorded: (!view.is_converted()).then(|| Box::new(opening.description.clone())),
             sent: AssignmentSet::default(),
             sequence: 0,
             needs_all: true,
@@ -323,7 +323,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
                     session.answered_at = Some(live);
                     self.answers.owe(node.clone(), said);
                 }
-                if let Some(whole) = session.unrecorded.take_if(|_| view.is_migrated()) {
+                if let Some(whole) = session.unrecorded.take_if(|_| view.is_converted()) {
                     return Some(Input::Changes(membership::ready(view, node, &whole, session.address, now)));
                 }
                 // A node that is marked down and still sends heartbeats was only late.

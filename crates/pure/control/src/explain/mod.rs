@@ -39,7 +39,7 @@ use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
 use crate::census::{Census, has_ended_well, patience};
-use crate::claim::predecessors;
+use crate::only_writer::predecessors;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
 

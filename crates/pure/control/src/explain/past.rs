@@ -13,7 +13,7 @@ use skep_model::volume::mounts::is_node_scoped;
 
 use super::words::{count, hosts, span};
 use super::{ServiceContext, finding};
-use crate::claim::own_storage;
+use crate::only_writer::own_storage;
 
 /// Time for which repeated failures, or one for lack of memory, make a running service unwell.
 pub(super) const RECENT: Duration = Duration::from_mins(5);

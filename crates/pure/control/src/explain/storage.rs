@@ -11,9 +11,9 @@ use skep_model::volume::mounts::is_node_scoped;
 
 use super::words::{hostname, list, names, span};
 use super::{ServiceContext, finding};
-use crate::claim::{Claim, own_storage, starts_first};
 use crate::dispatch::can_tell_isolation;
 use crate::fit::may_move;
+use crate::only_writer::{OnlyWriter, own_storage, starts_first};
 
 impl ServiceContext<'_> {
     /// Says why these wanted tasks stay on a node that is down.
@@ -21,14 +21,15 @@ impl ServiceContext<'_> {
         let (host, names) = (hostname(node), names(tasks));
         let down_for = self.now.since(node.status.since);
         let delayed = tasks.iter().filter(|task| may_move(self.view, self.service, task));
-        let claim = delayed.filter_map(|task| Claim::of(self.view, self.service, task)).find(|claim| claim.is_shared);
-        match claim.filter(|claim| down_for <= claim.delay) {
-            Some(claim) => finding(
+        let writer =
+            delayed.filter_map(|task| OnlyWriter::of(self.view, self.service, task)).find(|writer| writer.is_shared);
+        match writer.filter(|writer| down_for <= writer.delay) {
+            Some(writer) => finding(
                 Topic::Node,
                 format!(
                     "{host} is down, and {names} may still write to its storage there. It is replaced if {host} stays \
                      away for {}.",
-                    span(claim.delay)
+                    span(writer.delay)
                 ),
                 format!(
                     "If {host} is surely off, end the wait with `docker service update --label-add \
@@ -114,17 +115,17 @@ impl ServiceContext<'_> {
     fn two_writers(&self, task: &Task, shared: &[Storage]) -> Finding {
         let slot = task.slot_name();
         let can_tell = task.node_id.as_ref().is_some_and(|node| can_tell_isolation(self.view, node));
-        let outage = match Claim::of(self.view, self.service, task) {
+        let outage = match OnlyWriter::of(self.view, self.service, task) {
             None => "If its host is away, it is replaced at once, and may still run there".to_owned(),
-            Some(claim) if can_tell => format!(
+            Some(writer) if can_tell => format!(
                 "If its host is away for {}, it is replaced. A host that has lost all other nodes stops it before that; \
                  one that still reaches some, or whose daemon hangs, does not",
-                span(claim.delay)
+                span(writer.delay)
             ),
-            Some(claim) => format!(
+            Some(writer) => format!(
                 "If its host is away for {}, it is replaced. Without another worker, that host cannot tell a cut from \
                  the loss of the managers, and lets it run",
-                span(claim.delay)
+                span(writer.delay)
             ),
         };
         let says = format!(

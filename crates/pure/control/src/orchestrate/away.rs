@@ -6,8 +6,8 @@ use skep_model::service::Service;
 use skep_model::task::Task;
 
 use super::ServiceReconciler;
-use crate::claim::Claim;
 use crate::fit::Vacancies;
+use crate::only_writer::OnlyWriter;
 use crate::volumes::has_home_on_its_node;
 
 impl ServiceReconciler<'_> {
@@ -24,8 +24,8 @@ impl ServiceReconciler<'_> {
         if task.slot.is_none() || has_home_on_its_node(view, task) {
             return true;
         }
-        if let Some(claim) = Claim::of(view, service, task).filter(|claim| claim.is_shared) {
-            let delay_ends = self.plan.at_the_latest(node.status.since).plus(claim.delay);
+        if let Some(writer) = OnlyWriter::of(view, service, task).filter(|writer| writer.is_shared) {
+            let delay_ends = self.plan.at_the_latest(node.status.since).plus(writer.delay);
             if delay_ends > self.plan.now() {
                 self.plan.wake(delay_ends);
                 return true;

@@ -53,7 +53,7 @@ impl ServiceReconciler<'_> {
         match (&trial.verdict, stored.update_status.as_ref().map(|update| update.state)) {
             (None, None) => self.show_trial(service, &trial),
             (Some(TrialVerdict::Failed(reason)), Some(UpdateState::Updating)) => {
-                self.take_back(service, &trial, reason)
+                self.roll_back_canary(service, &trial, reason)
             }
             _ => {}
         }
@@ -124,8 +124,8 @@ impl ServiceReconciler<'_> {
         self.plan.has_come(since.plus(policy.duration).max(watched_until))
     }
 
-    /// In a deploy the update only pauses, and the deploy takes the whole stack back.
-    fn take_back(&mut self, service: &Service, trial: &Trial, reason: &str) {
+    /// In a deploy the update only pauses, and the deploy rolls the whole stack back.
+    fn roll_back_canary(&mut self, service: &Service, trial: &Trial, reason: &str) {
         let mut message = format!("the canary failed: {reason}");
         if !is_rolling_out(self.plan.view(), service) {
             let text = format!("update rolled back because {message}");

@@ -1,6 +1,6 @@
 //! Makes a slot's next task wait for the old one, if that has `skep.stop-after` or is the only writer of shared storage
-//! ([`Claim`]). While the old one's node is up, it waits for the report of its end. Once that node is down or removed,
-//! it waits for the failover delay, and with `stop-after` until the old task must have stopped.
+//! ([`OnlyWriter`]). While the old one's node is up, it waits for the report of its end. Once that node is down or
+//! removed, it waits for the failover delay, and with `stop-after` until the old task must have stopped.
 //!
 //! Why `stop-after` rules two out: a host stops such a task `stop_after` after it *sent* the last heartbeat that a
 //! leader answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the node down at `d`,
@@ -17,7 +17,7 @@ use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use crate::claim::{Claim, killed_within, predecessors};
+use crate::only_writer::{OnlyWriter, killed_within, predecessors};
 use crate::plan::Plan;
 use crate::volumes::has_home_elsewhere;
 
@@ -26,32 +26,33 @@ const NEVER: Timestamp = Timestamp(i64::MAX);
 
 /// Whether the service may have tasks that others wait for.
 pub(super) fn applies(view: &View, service: &Service) -> bool {
-    let is_claimed =
-        |template: &TaskSpec| Claim::of_template(view, service, template, None).is_some_and(|claim| claim.is_shared);
-    let is_fenced = |task: &Task| {
-        task.stop_after().is_some() || (task.spec_version != service.spec_version && is_claimed(&task.spec))
+    let is_only_writer = |template: &TaskSpec| {
+        OnlyWriter::of_template(view, service, template, None).is_some_and(|writer| writer.is_shared)
     };
-    is_claimed(&service.spec.task) || view.tasks_of_service(&service.id).any(|task| is_fenced(task))
+    let is_fenced = |task: &Task| {
+        task.stop_after().is_some() || (task.spec_version != service.spec_version && is_only_writer(&task.spec))
+    };
+    is_only_writer(&service.spec.task) || view.tasks_of_service(&service.id).any(|task| is_fenced(task))
 }
 
 /// Time from which a task that should stop counts as ended. `None` if it has ended already, or nothing waits for it.
 pub(super) fn over_at(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
-    let claim = || Claim::of(plan.view(), service, task).filter(|claim| claim.is_shared);
-    ends_at(plan, task, claim)
+    let writer = || OnlyWriter::of(plan.view(), service, task).filter(|writer| writer.is_shared);
+    ends_at(plan, task, writer)
 }
 
 /// Like [`over_at`], but also for a task that only the host of the next one waits for. That host is told of it as long
 /// as it is in the store.
 pub(super) fn needed_until(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
-    ends_at(plan, task, || Claim::of(plan.view(), service, task))
+    ends_at(plan, task, || OnlyWriter::of(plan.view(), service, task))
 }
 
-fn ends_at(plan: &Plan, task: &Task, claim: impl FnOnce() -> Option<Claim>) -> Option<Timestamp> {
+fn ends_at(plan: &Plan, task: &Task, writer: impl FnOnce() -> Option<OnlyWriter>) -> Option<Timestamp> {
     if !task.may_be_running() {
         return None;
     }
     let killed_after = task.stop_after().map(killed_within);
-    let wait = killed_after.max(claim().map(|claim| claim.delay))?;
+    let wait = killed_after.max(writer().map(|writer| writer.delay))?;
     let surely = |since: Timestamp| plan.at_the_latest(since).plus(wait);
     let view = plan.view();
     let node = view.node(task.node_id.as_ref()?);

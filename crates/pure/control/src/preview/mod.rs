@@ -103,7 +103,7 @@ fn note_overwritten(before: &View, after: &View, wanted: &Revision, plans: &mut 
     deployed.retain(|revision| revision.origin != Origin::Found);
     for plan in plans {
         let Some(live) = service_of(before, stack, &plan.name) else { continue };
-        // The last deploy may have been taken back, so a field is edited only if it is in neither revision.
+        // The last deploy may have been rolled back, so a field is edited only if it is in neither revision.
         let good = before.last_good(stack);
         let earlier = deployed.last().copied().into_iter().chain(good);
         let specs = earlier.filter_map(|revision| revision.content.services.get(&plan.name));

@@ -12,8 +12,8 @@ use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, TaskId};
 use skep_store::{Change, View};
 
-use crate::claim::Claim;
 use crate::fit::{Load, Requirements};
+use crate::only_writer::OnlyWriter;
 use crate::plan::Plan;
 use crate::volumes::stays_for_its_move;
 
@@ -64,8 +64,8 @@ pub(crate) fn enforce_requirements(plan: &mut Plan) {
 }
 
 fn must_not_run_twice(view: &View, task: &Task) -> bool {
-    let claim = view.service(&task.service_id).and_then(|service| Claim::of(view, service, task));
-    task.stop_after().is_some() || claim.is_some()
+    let writer = view.service(&task.service_id).and_then(|service| OnlyWriter::of(view, service, task));
+    task.stop_after().is_some() || writer.is_some()
 }
 
 fn has_room(load: &Load, task: &Task, requirements: &Requirements) -> bool {

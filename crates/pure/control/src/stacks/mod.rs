@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A service's spec is written when it differs from the revision's, and never otherwise. So a new leader repeats
-//! nothing, and no migration runs twice. `apply` and `take_back` decide the order, `health` judges the tasks, and
+//! nothing, and no migration runs twice. `apply` and `rollback` decide the order, `health` judges the tasks, and
 //! `write` changes a service.
 
 mod apply;
@@ -16,8 +16,8 @@ pub(crate) mod images;
 mod leftovers;
 mod lookup;
 mod progress;
+mod rollback;
 mod sweep;
-mod take_back;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -56,7 +56,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
             plan.part(part(), |plan| leftovers::remove(plan, &view, &stack));
         }
     }
-    if dirty.everything && view.is_migrated() {
+    if dirty.everything && view.is_converted() {
         plan.part(Part::Step("the old secrets and configs"), sweep::unused_versions);
     }
 }
@@ -123,7 +123,7 @@ fn step(
             }
         },
         Phase::Applying => apply::step(plan, view, dirty, wanted, rollout, ids),
-        Phase::TakingBack { to, failure } => take_back::step(plan, view, wanted, to, &failure, rollout, ids),
+        Phase::TakingBack { to, failure } => rollback::step(plan, view, wanted, to, &failure, rollout, ids),
     };
     let outcome = match next {
         Next::Wait => return,

@@ -309,7 +309,7 @@ fn a_task_that_finds_no_node_fails_the_deploy_at_its_deadline() {
 }
 
 #[test]
-fn a_new_image_that_has_run_on_a_volume_is_taken_back_only_on_request() {
+fn a_new_image_that_has_run_on_a_volume_is_rolled_back_only_on_request() {
     for (is_asked, image) in [(false, "crash"), (true, "db")] {
         let mut world = world();
         world.deploy(content([writing("db", "db")]));

@@ -98,7 +98,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
 fn is_due(view: &View, dirty: &Dirty) -> bool {
     let mut marked = dirty.services.iter().filter_map(|id| view.service(id));
     let is_marked = dirty.everything || dirty.resources || dirty.routes || marked.any(|s| has_had_volumes(s));
-    is_marked && view.is_migrated()
+    is_marked && view.is_converted()
 }
 
 /// Whether the service's present or previous template may have volumes with a home.

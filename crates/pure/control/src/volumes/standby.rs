@@ -15,8 +15,8 @@ use super::markers::twins;
 use super::policies::{self, StandbyWish};
 use super::record::{Record, Records, is_ready, report};
 use super::uses::{Group, Uses, can_keep, volumes_of};
-use crate::claim::killed_within;
 use crate::fit::Destinations;
+use crate::only_writer::killed_within;
 use crate::plan::Plan;
 
 /// Time for which a standby's node may be down before another node gets the standby.

@@ -5,7 +5,7 @@ use skep_model::kubernetes::ObjectName;
 use skep_model::route_set::HostMatch;
 use skep_store::View;
 
-use super::claim;
+use super::admission;
 use super::objects::{Objects, target};
 use super::public::is_public;
 use super::status::{CONTROLLER, Fault};
@@ -29,7 +29,7 @@ impl Parent {
         let name = target("gateways", reference, route);
         let stored = objects.object("gateways", &name.namespace, &name.name);
         let set = format!("{}s/{}/{}", route["kind"].text().to_lowercase(), route.namespace(), route.name());
-        let is_defined = stored.is_some() || claim::was_defined(view, &set, &name.to_string());
+        let is_defined = stored.is_some() || admission::was_defined(view, &set, &name.to_string());
         let has_stand_in = !is_defined && is_public(&name.name) && is_public(reference["sectionName"].text());
         let gateway = if has_stand_in { stand_in(reference) } else { stored.unwrap_or_default() };
         Self { name, gateway, is_defined }

@@ -14,7 +14,7 @@ use super::attachment::{attach, foreign_class, route_kind};
 use super::objects::{GATEWAY_GROUP, Objects, ROUTE_PLURALS, recompile_all, target};
 use super::status::{self, Fault, condition};
 use super::values::Field;
-use super::{annotations, claim, grants};
+use super::{admission, annotations, grants};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
@@ -50,8 +50,8 @@ impl Kind for Gateways {
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         check(&Field::spec(write, object))?;
-        claim::refuse_annotations(write, object)?;
-        claim::guard(write, object, old);
+        admission::refuse_annotations(write, object)?;
+        admission::guard(write, object, old);
         if let Some((_, why)) = foreign_class(&*write, object) {
             write.warn(why);
         }

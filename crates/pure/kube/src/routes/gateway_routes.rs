@@ -7,8 +7,8 @@ use skep_kubeapi::Status;
 use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
 use skep_store::View;
 
+use super::admission::{self, Budget};
 use super::attachment::{Attached, Parent, attach};
-use super::claim::{self, Budget};
 use super::objects::{GATEWAY_GROUP, Objects, target};
 use super::rules::{self, Rules};
 use super::status::{self, CONTROLLER, Fault, condition};
@@ -57,19 +57,19 @@ impl Kind for GatewayRoutes {
     }
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
-        claim::refuse_annotations(write, object)?;
-        claim::guard(write, object, old);
+        admission::refuse_annotations(write, object)?;
+        admission::guard(write, object, old);
         let (set, warnings) = compile(write, object)?;
         // A change of a Gateway or a grant compiles the routes of other namespaces, which its client may not see.
         if old != Some(&*object) {
             warnings.into_iter().for_each(|warning| write.warn(warning));
         }
-        claim::store(write, set);
+        admission::store(write, set);
         Ok(())
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        claim::guard_removal(write);
+        admission::guard_removal(write);
         Ok(())
     }
 

@@ -11,8 +11,8 @@ use skep_model::route_set::{
 use skep_routes::rule::covers;
 use skep_store::View;
 
+use super::admission::{self, Budget};
 use super::annotations::{self, Annotated, middleware};
-use super::claim::{self, Budget};
 use super::public::is_public;
 use super::status::{self, CONTROLLER};
 use super::values::{Field, MAX_ROUTERS};
@@ -46,12 +46,12 @@ impl Kind for Ingresses {
                 object["spec"]["ingressClassName"] = class.name().into();
             }
         }
-        claim::guard(write, object, old);
+        admission::guard(write, object, old);
 
         let name = class_of(object);
         let class = write.document("ingressclasses", "", name);
         let is_defined =
-            class.is_some() || (name != "skep" && claim::was_defined(write.view, &write.name.to_string(), name));
+            class.is_some() || (name != "skep" && admission::was_defined(write.view, &write.name.to_string(), name));
         let mut set = RouteSet::default();
         if class.map_or(!is_defined, |class| class["spec"]["controller"] == CONTROLLER) {
             let annotated = annotations::read(object)
@@ -70,12 +70,12 @@ impl Kind for Ingresses {
                 object.name()
             ));
         }
-        claim::store(write, set);
+        admission::store(write, set);
         Ok(())
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        claim::guard_removal(write);
+        admission::guard_removal(write);
         Ok(())
     }
 

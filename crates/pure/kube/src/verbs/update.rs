@@ -130,9 +130,9 @@ fn check_owners(
     let action = Action { verb: "delete".to_owned(), ..request.action() };
     authorize(write.view, &request.user, &action)
         .map_err(|why| write.forbidden(format!("a change of ownerReferences needs the right to delete: {why}")))?;
-    let mut trial = Write::new(write.view, write.now, 0, write.name.clone());
-    kind.remove(&mut trial, live)?;
-    write.privileges.append(&mut trial.privileges);
+    let mut rehearsal = Write::new(write.view, write.now, 0, write.name.clone());
+    kind.remove(&mut rehearsal, live)?;
+    write.privileges.append(&mut rehearsal.privileges);
     Ok(())
 }
 

@@ -26,9 +26,9 @@ pub struct BackupHistory {
     pub last_good: Option<Snapshot>,
     /// The last backup, if it failed.
     pub failure: Option<BackupFailure>,
-    /// The last trial restore that succeeded.
+    /// The last test restore that succeeded.
     pub trial: Option<Trial>,
-    /// The last trial restore or removal of old snapshots, if it failed.
+    /// The last test restore or removal of old snapshots, if it failed.
     pub upkeep_failure: Option<BackupFailure>,
     /// True if a backup has succeeded since the last upkeep began.
     pub needs_upkeep: bool,

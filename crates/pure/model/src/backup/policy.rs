@@ -42,7 +42,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The labels of one mount of a volume. `None` stands for a label that is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// True if the volume is left out of scheduled backups, and of those of its companions.
+    /// True if the volume is left out of scheduled backups, and of those of its group members.
     pub is_off: bool,
     pub schedule: Option<Schedule>,
     pub retention: Option<Retention>,

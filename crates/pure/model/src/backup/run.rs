@@ -23,7 +23,7 @@ pub struct BackupRun {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Work {
-    /// Backs these volumes up at one moment, with their companions; and [`super::SWARM_STATE`], which may also be
+    /// Backs these volumes up at one moment, with their group members; and [`super::SWARM_STATE`], which may also be
     /// named alone. Each succeeds or fails by itself.
     Backup(BTreeSet<String>),
     /// Restores all volumes, or none. The keys are the names that they get.
@@ -107,7 +107,7 @@ impl BackupRun {
 }
 
 impl Work {
-    /// Names of the volumes that it reads or writes, without companions.
+    /// Names of the volumes that it reads or writes, without group members.
     pub fn volumes(&self) -> BTreeSet<&str> {
         match self {
             Self::Backup(names) => names.iter().map(String::as_str).collect(),

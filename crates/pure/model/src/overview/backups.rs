@@ -45,9 +45,9 @@ pub struct BackupRow {
     pub last_good: Option<SnapshotRow>,
     /// The last backup, if it failed.
     pub failure: Option<FailedBackup>,
-    /// Time of the last trial restore that succeeded.
+    /// Time of the last test restore that succeeded.
     pub tried_at: String,
-    /// The last trial restore or removal of old snapshots, if it failed.
+    /// The last test restore or removal of old snapshots, if it failed.
     pub upkeep_failure: Option<FailedBackup>,
 }
 

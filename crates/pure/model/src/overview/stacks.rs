@@ -46,7 +46,7 @@ pub struct StackRow {
     /// Time of the newest revision, or else of the last change of a service.
     pub deployed_at: String,
     pub author: String,
-    /// True while a revision is being deployed or taken back.
+    /// True while a revision is being deployed or rolled back.
     pub deploying: bool,
     /// True if a service was changed by hand since the newest revision.
     pub edited: bool,

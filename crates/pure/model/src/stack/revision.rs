@@ -20,7 +20,7 @@ pub struct Revision {
     pub author: String,
     pub content: Content,
     pub source: Source,
-    /// After a failure, also take back a service whose new image has run on its volumes.
+    /// After a failure, also roll back a service whose new image has run on its volumes.
     pub takes_back_writers: bool,
 }
 

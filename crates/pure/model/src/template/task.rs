@@ -52,7 +52,7 @@ impl<'a> Context<'a> {
     }
 
     /// Context with placeholder ids, for checking a service's templates before it has tasks.
-    pub fn trial(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
+    pub fn placeholder(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
         Self {
             container: &spec.task.container,
             service_id: "serviceid".into(),

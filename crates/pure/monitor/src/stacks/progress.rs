@@ -25,7 +25,7 @@ const SLOW_START: Duration = Duration::from_secs(5);
 const STUCK_START: Duration = Duration::from_secs(20);
 
 const DEPLOYED: u8 = 0;
-const TAKEN_BACK: u8 = 3;
+const ROLLED_BACK: u8 = 3;
 const NOT_HEALTHY: u8 = 4;
 const UNKNOWN: u8 = 5;
 
@@ -70,7 +70,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Deployed => (DEPLOYED, Vec::new()),
         Outcome::TakenBack { migrations, .. } => {
             let note = |service| format!("{service} has run, and its changes to the data stay.");
-            (TAKEN_BACK, migrations.iter().map(note).collect())
+            (ROLLED_BACK, migrations.iter().map(note).collect())
         }
         Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),
         Outcome::Superseded | Outcome::Interrupted => (UNKNOWN, Vec::new()),
@@ -192,7 +192,7 @@ fn findings(view: &View, service: &str, now: Timestamp) -> Vec<Finding> {
 }
 
 /// Returns the failure of a revision without the task's lines, and the task whose lines explain it. `earlier` is the
-/// View that the caller saw last: the take-back may have replaced the failed spec since.
+/// View that the caller saw last: the rollback may have replaced the failed spec since.
 pub fn failure(
     view: &View,
     earlier: &View,

@@ -19,8 +19,8 @@ impl Entry {
             let text = format!("{} {} already exists", Id::KIND, blob.name);
             return Err(Refused::NameConflict(RpcCode::AlreadyExists.text(text)));
         }
-        // The proposer rewrote a resource into its old form before it knew of the migration.
-        if self.view.migrated && Id::hides(blob).is_some() {
+        // The proposer rewrote a resource into its old form before it knew of the conversion.
+        if self.view.converted && Id::hides(blob).is_some() {
             return Err(Refused::OutOfSequence);
         }
         self.replace_blob(None, Some(Blob { meta: self.created(), ..blob.clone() }));

@@ -122,7 +122,7 @@ impl Entry {
         let network = self.view.network(id).cloned().ok_or_else(|| Refused::not_found("network", id))?;
         if network.spec.ingress {
             // Managers of state format 1 know only the rule about ports, and all managers must decide alike.
-            let depends = |spec: &ServiceSpec| match self.view.migrated {
+            let depends = |spec: &ServiceSpec| match self.view.converted {
                 true => spec.is_on_ingress(),
                 false => spec.ingress_ports().next().is_some(),
             };

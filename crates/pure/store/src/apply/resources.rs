@@ -1,4 +1,4 @@
-//! Changes to resources, and the migration that turns the old forms into resources.
+//! Changes to resources, and the conversion that turns the old forms into resources.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Entry {
 
     fn check_write(&self, key: &ResourceKey, seen_version: u64) -> Done {
         if self.view.is_in_old_form(key) {
-            return Err(Refused::Precondition(format!("the {key} is kept in its old form until the migration")));
+            return Err(Refused::Precondition(format!("the {key} is kept in its old form until the conversion")));
         }
         if self.view.resource_version(key) == seen_version { Ok(()) } else { Err(Refused::OutOfSequence) }
     }
@@ -75,11 +75,11 @@ impl Entry {
         }
     }
 
-    /// Sets the swarm's spec. After the migration, labels with the proxy's prefix change the proxy's settings and are
+    /// Sets the swarm's spec. After the conversion, labels with the proxy's prefix change the proxy's settings and are
     /// not kept, so that clients that configure the proxy this way still can.
     pub(super) fn set_cluster_spec(&mut self, spec: &ClusterSpec) -> Done {
         let mut spec = spec.clone();
-        if self.view.migrated {
+        if self.view.converted {
             let given = take_proxy_labels(&mut spec.labels);
             if !given.is_empty() {
                 let mut settings = self.view.only::<ProxySettings>();
@@ -92,8 +92,8 @@ impl Entry {
 
     /// Keeps the derived resources for good and drops their old forms. Readers see the same resources as before, so
     /// they get no event. A hidden secret that cannot be read stays as it is.
-    pub(super) fn migrate(&mut self) -> Done {
-        if std::mem::replace(&mut self.view.migrated, true) {
+    pub(super) fn convert(&mut self) -> Done {
+        if std::mem::replace(&mut self.view.converted, true) {
             return Ok(());
         }
         self.view.format = self.view.format.max(Format::RESOURCES);

@@ -65,6 +65,6 @@ impl View {
 
     /// Whether such a resource is derived from an old form, and so is written in that form.
     pub(crate) fn is_in_old_form(&self, key: &ResourceKey) -> bool {
-        !self.migrated && has_old_form(key)
+        !self.converted && has_old_form(key)
     }
 }

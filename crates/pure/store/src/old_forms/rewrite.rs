@@ -13,10 +13,10 @@ use crate::refused::Refused;
 use crate::view::View;
 
 impl View {
-    /// Returns the batch in the form that this swarm stores: unchanged after the migration, and before it with the old
+    /// Returns the batch in the form that this swarm stores: unchanged after the conversion, and before it with the old
     /// forms in place of resources. Whoever proposes a change of a resource, a service or the swarm calls this last.
     pub fn in_stored_form(&self, mut batch: Batch) -> Result<Batch, Refused> {
-        if self.migrated {
+        if self.converted {
             return Ok(batch);
         }
         for mut change in std::mem::take(&mut batch.changes) {

@@ -103,7 +103,7 @@ fn assert_all_is_there(store: &Store) {
 }
 
 #[test]
-fn what_a_released_swarm_stored_is_read_before_and_after_the_migration() {
+fn what_a_released_swarm_stored_is_read_before_and_after_the_conversion() {
     let mut store = released_swarm();
     assert_all_is_there(&store);
     let snapshot = store.encode().unwrap();
@@ -118,7 +118,7 @@ fn what_a_released_swarm_stored_is_read_before_and_after_the_migration() {
 }
 
 #[test]
-fn the_migration_keeps_a_record_that_it_cannot_read() {
+fn the_conversion_keeps_a_record_that_it_cannot_read() {
     let mut store = new_swarm();
     write(&mut store, vec![secret("a", "skep:account:ada", &[], "{"), Change::Migrate]);
     assert!(store.read().get::<Account>("ada").is_none());
@@ -137,9 +137,9 @@ fn older_managers_get_records_as_they_write_them() {
 
 #[test]
 fn updating_the_swarms_labels_keeps_the_proxys_settings() {
-    for is_migrated in [false, true] {
+    for is_converted in [false, true] {
         let mut store = released_swarm();
-        write(&mut store, Vec::from_iter(is_migrated.then_some(Change::Migrate)));
+        write(&mut store, Vec::from_iter(is_converted.then_some(Change::Migrate)));
         write(&mut store, vec![with_labels(&[("env", "test")])]);
         assert_eq!(store.read().only::<ProxySettings>().0, labels(&[("enabled", "true")]));
         let events = write(&mut store, vec![with_labels(&[("skep.proxy.a", "b")])]);
@@ -149,7 +149,7 @@ fn updating_the_swarms_labels_keeps_the_proxys_settings() {
 }
 
 #[test]
-fn a_write_in_the_old_form_that_the_migration_overtook_is_refused() {
+fn a_write_in_the_old_form_that_the_conversion_overtook_is_refused() {
     let mut store = released_swarm();
     let late =
         ["s1", "s2"].map(|name| stored_form(&store, vec![store.read().put(Resource::new(name, EndedSession(AT)))]));
@@ -187,14 +187,14 @@ fn bodies(store: &Store) -> Vec<(String, Body)> {
 
 proptest! {
     #[test]
-    fn resources_behave_alike_in_both_forms_whenever_the_migration_comes(
+    fn resources_behave_alike_in_both_forms_whenever_the_conversion_comes(
         steps in prop::collection::vec((0..4_u8, "[ab]", 0..5_u8), 1..30),
-        migration in 0..40_usize,
+        conversion in 0..40_usize,
     ) {
         let (mut upgraded, mut new) = (new_swarm(), new_swarm());
         write(&mut new, vec![Change::Migrate]);
         for (number, (kind, name, value)) in steps.iter().enumerate() {
-            if number == migration {
+            if number == conversion {
                 write(&mut upgraded, vec![Change::Migrate]);
             }
             for store in [&mut upgraded, &mut new] {
@@ -202,7 +202,7 @@ proptest! {
                 write(store, changes);
             }
             prop_assert!(bodies(&upgraded) == bodies(&new));
-            prop_assert_eq!(upgraded.read().format() == Format::FIRST, number < migration);
+            prop_assert_eq!(upgraded.read().format() == Format::FIRST, number < conversion);
             prop_assert_eq!(&Store::decode(&upgraded.encode().unwrap()).unwrap(), &upgraded);
         }
     }
@@ -210,13 +210,13 @@ proptest! {
 
 #[test]
 fn of_two_writes_from_the_same_view_the_second_is_refused() {
-    for (is_migrated, kind, exists) in (0..16).map(|bits: u8| (bits & 1 == 1, bits >> 2, bits & 2 == 2)) {
+    for (is_converted, kind, exists) in (0..16).map(|bits: u8| (bits & 1 == 1, bits >> 2, bits & 2 == 2)) {
         let mut store = new_swarm();
-        write(&mut store, Vec::from_iter(is_migrated.then_some(Change::Migrate)));
+        write(&mut store, Vec::from_iter(is_converted.then_some(Change::Migrate)));
         let first = Vec::from_iter(change(&store, kind, "a", exists.into()));
         write(&mut store, first);
         let [winner, loser] = [3, 4].map(|value| stored_form(&store, Vec::from_iter(change(&store, kind, "a", value))));
         apply(&mut store, &winner).unwrap();
-        assert!(apply(&mut store, &loser).is_err(), "migrated {is_migrated}, kind {kind}, exists {exists}");
+        assert!(apply(&mut store, &loser).is_err(), "converted {is_converted}, kind {kind}, exists {exists}");
     }
 }

@@ -33,7 +33,7 @@ fn a_resource_needs_its_owner_and_is_removed_with_it() {
 }
 
 #[test]
-fn a_restart_window_of_zero_is_kept_after_the_migration_and_restarts_no_task() {
+fn a_restart_window_of_zero_is_kept_after_the_conversion_and_restarts_no_task() {
     let mut store = Store::new();
     let with_window = |spec: &mut ServiceSpec| {
         spec.task.restart = Some(RestartPolicy { has_zero_window: true, ..RestartPolicy::default() });
@@ -52,7 +52,7 @@ fn a_restart_window_of_zero_is_kept_after_the_migration_and_restarts_no_task() {
 }
 
 #[test]
-fn an_ingress_network_that_a_route_needs_stays_after_the_migration() {
+fn an_ingress_network_that_a_route_needs_stays_after_the_conversion() {
     let mut store = Store::new();
     let routed = create("web", "web", |spec| spec.labels = [("skep.http".into(), "web.test".into())].into());
     write(&mut store, vec![network("ingress", "ingress"), routed]).unwrap();

@@ -83,7 +83,7 @@ pub fn first_root(request: &RootRequest, now: Timestamp) -> Result<RootCa> {
         (true, true) => Ok(fresh),
         (false, false) => {
             let (wanted, key_pem) = read(request, now)?;
-            // A trial rotation proves that the root can issue certificates that nodes accept.
+            // A test rotation proves that the root can issue certificates that nodes accept.
             rotate(&fresh, &wanted, key_pem.clone(), 0).map_err(of_user)?;
             Ok(RootCa { digest: root_digest(&wanted.pem), cert_pem: wanted.pem, key_pem, ..fresh })
         }
@@ -123,10 +123,10 @@ fn rotate(old: &RootCa, new: &CaCertificate, key_pem: String, forced: u64) -> Re
     if !key_pem.is_empty() {
         // Test first that a certificate of the new root is valid for nodes that trust the old root, and for those that
         // trust the new one.
-        let trial = Signer::new(&new.pem, &key_pem, &cross_signed_pem)?;
+        let test_signer = Signer::new(&new.pem, &key_pem, &cross_signed_pem)?;
         let request = NodeKey::generate()?.request_pem()?;
         let (node, cluster) = (NodeId::from_bits(0), skep_model::ClusterId::from_bits(0));
-        let leaf = trial.sign(&request, &node, Role::Worker, &cluster, Duration::from_secs(60))?;
+        let leaf = test_signer.sign(&request, &node, Role::Worker, &cluster, Duration::from_secs(60))?;
         for root in [&old.cert_pem, &new.pem] {
             check_chain(root, &leaf.cert_pem)
                 .map_err(|error| NodeError::Invalid(format!("error while validating Root CA Certificate: {error}")))?;

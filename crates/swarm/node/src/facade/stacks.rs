@@ -95,7 +95,7 @@ impl Node {
         let manager = self.inner.manager()?;
         let view = manager.view();
         may_change_stack(&view, caller, stack).map_err(node_error)?;
-        if !view.is_migrated() {
+        if !view.is_converted() {
             // Only the leader knows the workers' releases. It refuses this empty batch, and names the older hosts.
             manager.settle(Batch::new(now(), Vec::new()).needing_on_workers(Format::RESOURCES)).await?;
         }

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use super::dispatcher::Dispatcher;
 use super::roles::{self, Roster};
 use super::writer::WriterTask;
-use super::{ManagerConfig, migration, root};
+use super::{ManagerConfig, conversion, root};
 use crate::loops::{LoopHandle, LoopSpec, MakeLoop, Reign};
 use crate::proxy::certificates;
 
@@ -75,7 +75,7 @@ impl Leader {
         if let Some(proxy) = &config.proxy {
             leader.drive(certificates::LOOP, certificates::make(consensus, term, proxy), &config.runtimes.main);
         }
-        leader.drive(migration::LOOP, migration::make(consensus, term), &Handle::current());
+        leader.drive(conversion::LOOP, conversion::make(consensus, term), &Handle::current());
         leader.drive(root::LOOP, root::make(consensus, term), &Handle::current());
         leader.drive(roles::LOOP, roles::make(roster, term), &Handle::current());
         leader.tasks.close();

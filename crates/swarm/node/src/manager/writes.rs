@@ -45,13 +45,13 @@ impl Manager {
         let view = self.view();
         let writes_resources =
             batch.changes.iter().any(|change| matches!(change, Change::Put(_) | Change::Delete { .. }));
-        let original = (writes_resources && !view.is_migrated()).then(|| batch.clone());
+        let original = (writes_resources && !view.is_converted()).then(|| batch.clone());
         let outcome = self.commit(view.in_stored_form(batch).map_err(NodeError::Store)?).await;
         let (Some(original), Err(NodeError::Store(refused))) = (original, &outcome) else { return outcome };
-        // The old form was refused, because another write or the migration came first. An empty batch catches up.
+        // The old form was refused, because another write or the conversion came first. An empty batch catches up.
         let is_about_old_form = refused.kind() != ErrorKind::Invalid;
         self.commit(Batch::new(now(), Vec::new())).await?;
-        match self.view().is_migrated() {
+        match self.view().is_converted() {
             true => self.commit(original).await,
             false if is_about_old_form => Err(NodeError::Store(Refused::OutOfSequence)),
             false => outcome,

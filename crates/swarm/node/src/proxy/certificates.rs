@@ -248,7 +248,7 @@ impl Orders {
     }
 
     /// Writes the change that `make` gives for the present view. Tries a second time if the state has moved meanwhile,
-    /// because a certificate that was just issued must not be lost to `skep proxy retry` or to the migration.
+    /// because a certificate that was just issued must not be lost to `skep proxy retry` or to the conversion.
     async fn write(&self, mut make: impl FnMut(&View) -> Change) -> Result<(), Error> {
         let seen = self.consensus.view();
         let written = self.propose(&seen, make(&seen)).await;

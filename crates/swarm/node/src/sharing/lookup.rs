@@ -5,7 +5,7 @@ use skep_image::{ImageError, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
 
 use super::Sharing;
-use super::names::{Registry, claims, require_all};
+use super::names::{Registry, offers, require_all};
 
 impl Sharing {
     /// Follows the rules of [`Self::resolve`], but also succeeds for an image that must stay unpinned.
@@ -52,11 +52,11 @@ impl Sharing {
         let image = match self.images.unpublished(&asked).filter(|image| image.id.as_str() == id) {
             Some(image) => image,
             None => {
-                let claims = claims(&member, &view, &asked).await;
-                let mut offers = claims.iter().filter_map(|claim| claim.image.as_ref());
+                let offers = offers(&member, &view, &asked).await;
+                let mut offers = offers.iter().filter_map(|offer| offer.image.as_ref());
                 match offers.find(|image| image.id.as_str() == id) {
                     Some(image) => image.clone(),
-                    None => return require_all(name, &claims).map(|()| None),
+                    None => return require_all(name, &offers).map(|()| None),
                 }
             }
         };

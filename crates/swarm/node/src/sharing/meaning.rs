@@ -14,7 +14,7 @@ use skep_os::locked;
 use tokio::time::{Instant, timeout};
 
 use super::Sharing;
-use super::names::{Registry, choose, claims, is_per_node, require_all};
+use super::names::{Registry, choose, is_per_node, offers, require_all};
 use crate::member::Member;
 
 /// Time limit for a registry to name a tag's digest.
@@ -85,11 +85,11 @@ impl Sharing {
         };
         let Some(member) = self.member() else { return Meaning::Unknown };
         let Some(view) = member.manager().map(|manager| manager.view()) else { return Meaning::Unknown };
-        let claims = claims(&member, &view, &name).await;
-        match choose(&name, claims.iter(), registry) {
-            _ if require_all(&name, &claims).is_err() => Meaning::Unknown,
-            Some(image) if is_per_node(&name, &image, &claims) => Meaning::PerNode,
-            Some(image) if query.is_pinned || claims.iter().all(|claim| claim.silence.is_none()) => {
+        let offers = offers(&member, &view, &name).await;
+        match choose(&name, offers.iter(), registry) {
+            _ if require_all(&name, &offers).is_err() => Meaning::Unknown,
+            Some(image) if is_per_node(&name, &image, &offers) => Meaning::PerNode,
+            Some(image) if query.is_pinned || offers.iter().all(|offer| offer.silence.is_none()) => {
                 Meaning::Digest(image.id.to_string())
             }
             Some(_) | None => Meaning::Unknown,
@@ -123,8 +123,8 @@ impl Sharing {
                 None => self.provide(member, node_id, name, false).await,
             };
         }
-        let claims = claims(member, &view, name).await;
-        let suitable = || claims.iter().filter(|claim| claim.architecture == node.description.architecture);
+        let offers = offers(member, &view, name).await;
+        let suitable = || offers.iter().filter(|offer| offer.architecture == node.description.architecture);
         // No node has most names, and those cost the registry nothing.
         choose(name, suitable(), Registry::LacksName)?;
         let registry = self.ask_registry(name, None).await.err()?;

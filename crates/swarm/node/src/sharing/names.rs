@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use skep_cluster::message::Question;
-use skep_control::large_swarm::claimants;
+use skep_control::large_swarm::offering_nodes;
 use skep_control::sharing::{Trust, choose_image, trust};
 use skep_control::stacks::{ImageOrders, kept_images};
 use skep_control::volumes::awaits_image;
@@ -20,7 +20,7 @@ use super::peer::{ANSWER_DEADLINE, NoAnswer, Peer, ask_managers};
 use crate::member::Member;
 
 /// A node's answer to [`Question::Name`].
-pub(super) struct Claim {
+pub(super) struct Offer {
     trust: Trust,
     /// The node's own, as uname has it.
     pub(super) architecture: String,
@@ -30,18 +30,18 @@ pub(super) struct Claim {
     pub(super) image: Option<Unpublished>,
 }
 
-pub(super) async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
+pub(super) async fn offers(member: &Member, view: &View, name: &Reference) -> Vec<Offer> {
     let question = &Question::Name(name.to_string());
-    let asked = BTreeMap::from_iter(claimants(view).map(|node| (&node.id, node)));
+    let asked = BTreeMap::from_iter(offering_nodes(view).map(|node| (&node.id, node)));
     let peers = &Peer::all(member, |id| asked.contains_key(id));
-    let claims = asked.into_values().map(|node| async move {
+    let offers = asked.into_values().map(|node| async move {
         let answer = match peers.iter().find(|peer| peer.id == node.id) {
             Some(peer) => peer.ask::<Option<_>>(question, ANSWER_DEADLINE).await,
             None => Err(NoAnswer::Absent),
         };
         let hostname = node.description.hostname.clone();
         let architecture = node.description.architecture.clone();
-        Claim {
+        Offer {
             trust: trust(node),
             architecture,
             hostname,
@@ -49,12 +49,12 @@ pub(super) async fn claims(member: &Member, view: &View, name: &Reference) -> Ve
             image: answer.ok().flatten(),
         }
     });
-    join_all(claims).await
+    join_all(offers).await
 }
 
 /// Fails if a node was too slow. It may have the image, or a newer one, so the other answers decide nothing.
-pub(super) fn require_all(name: &Reference, claims: &[Claim]) -> Result<(), ImageError> {
-    let Some(slow) = claims.iter().find(|claim| claim.silence == Some(NoAnswer::Slow)) else { return Ok(()) };
+pub(super) fn require_all(name: &Reference, offers: &[Offer]) -> Result<(), ImageError> {
+    let Some(slow) = offers.iter().find(|offer| offer.silence == Some(NoAnswer::Slow)) else { return Ok(()) };
     let (host, name) = (&slow.hostname, name.familiar());
     Err(ImageError::Unavailable(format!("{host} is too busy to say whether it has the image {name}")))
 }
@@ -79,31 +79,31 @@ impl Registry {
     }
 }
 
-/// An ordinary worker's claim counts only if the registry lacks the name, or if a digest proves the content. Otherwise
+/// An ordinary worker's offer counts only if the registry lacks the name, or if a digest proves the content. Otherwise
 /// the worker could replace a public image on all nodes whenever Docker Hub fails.
 pub(super) fn choose<'a>(
     name: &Reference,
-    claims: impl Iterator<Item = &'a Claim>,
+    offers: impl Iterator<Item = &'a Offer>,
     registry: Registry,
 ) -> Option<Unpublished> {
     let needs_trust = registry == Registry::Unknown && name.digest.is_none();
-    let credible = claims.filter(|claim| !needs_trust || claim.trust == Trust::Everything);
-    let offers = credible.filter_map(|claim| Some((claim.trust, claim.image.clone()?)));
-    let fitting = offers.filter(|(_, image)| name.digest.iter().all(|digest| digest == image.id.as_str()));
+    let credible = offers.filter(|offer| !needs_trust || offer.trust == Trust::Everything);
+    let images = credible.filter_map(|offer| Some((offer.trust, offer.image.clone()?)));
+    let fitting = images.filter(|(_, image)| name.digest.iter().all(|digest| digest == image.id.as_str()));
     choose_image(name, fitting.map(|(trust, image)| (trust, image.tagged, image)))
 }
 
 /// Whether each node uses its own image of that name, as in Docker: they are for different architectures, or every
 /// node has loaded one.
-pub(super) fn is_per_node(name: &Reference, chosen: &Unpublished, claims: &[Claim]) -> bool {
-    let mut images = claims.iter().flat_map(|claim| &claim.image);
+pub(super) fn is_per_node(name: &Reference, chosen: &Unpublished, offers: &[Offer]) -> bool {
+    let mut images = offers.iter().flat_map(|offer| &offer.image);
     images.any(|image| image.platform.architecture != chosen.platform.architecture)
-        || !chosen.is_built && name.digest.is_none() && claims.iter().all(|claim| claim.image.is_some())
+        || !chosen.is_built && name.digest.is_none() && offers.iter().all(|offer| offer.image.is_some())
 }
 
 /// Logs the reason if only the registry's silence keeps a worker's image from being used.
-fn warn_of_ignored(name: &Reference, claims: &[Claim]) {
-    if choose(name, claims.iter(), Registry::LacksName).is_some() {
+fn warn_of_ignored(name: &Reference, offers: &[Offer]) {
+    if choose(name, offers.iter(), Registry::LacksName).is_some() {
         tracing::warn!(
             image = name.familiar(),
             "ignoring a worker's image, because Docker Hub may have one of that name and does not answer; to trust the \
@@ -187,14 +187,14 @@ impl Sharing {
         let Some((member, manager)) = self.member().and_then(|member| Some((member.clone(), member.manager()?))) else {
             return Ok(None);
         };
-        let claims = claims(&member, &manager.view(), name).await;
-        require_all(name, &claims)?;
-        let Some(image) = choose(name, claims.iter(), registry) else {
-            warn_of_ignored(name, &claims);
+        let offers = offers(&member, &manager.view(), name).await;
+        require_all(name, &offers)?;
+        let Some(image) = choose(name, offers.iter(), registry) else {
+            warn_of_ignored(name, &offers);
             return Ok(None);
         };
         // A node that does not answer has an older release or a closed port, and could not fetch the pinned image.
-        let stays_local = claims.iter().any(|claim| claim.silence.is_some()) || is_per_node(name, &image, &claims);
+        let stays_local = offers.iter().any(|offer| offer.silence.is_some()) || is_per_node(name, &image, &offers);
         Ok(Some((image, !stays_local)))
     }
 
@@ -227,7 +227,7 @@ impl Sharing {
             (None, _) => return None,
         };
         let architecture = &view.node(node_id)?.description.architecture;
-        let claims = claims(member, &view, name).await;
+        let offers = offers(member, &view, name).await;
         let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);
         // A pull would take the name from this host's own image.
         if may_pull && architecture == std::env::consts::ARCH && self.images.unpublished(name).is_none() {
@@ -236,7 +236,7 @@ impl Sharing {
                 return Some(id);
             }
         }
-        let suitable = || claims.iter().filter(|claim| claim.architecture == *architecture);
+        let suitable = || offers.iter().filter(|offer| offer.architecture == *architecture);
         if let Some(image) = choose(name, suitable(), Registry::Unknown) {
             return Some(image.id);
         }
@@ -245,7 +245,7 @@ impl Sharing {
             Err(error) if Registry::after(&error, self.images.is_without_hub()) == Registry::LacksName => {
                 return Some(of_worker.id);
             }
-            Err(_) => warn_of_ignored(name, &claims),
+            Err(_) => warn_of_ignored(name, &offers),
             Ok(_) => {}
         }
         None
@@ -286,14 +286,14 @@ mod tests {
                 is_built: true,
                 volumes: Vec::new(),
             };
-            let claim = Claim {
+            let offer = Offer {
                 trust,
                 architecture: String::new(),
                 hostname: String::new(),
                 silence: None,
                 image: Some(image),
             };
-            choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error, false)).is_some()
+            choose(&name.parse().unwrap(), [offer].iter(), Registry::after(&error, false)).is_some()
         };
         let rate_limit = || ImageError::Registry("toomanyrequests".into());
         assert!(is_chosen("app", Trust::PlainNames, ImageError::NotFound("manifest unknown".into())));

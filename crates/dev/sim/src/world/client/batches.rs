@@ -162,7 +162,7 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
             Some((stored, Evidence::ApiToken { digest: tag }))
         }
         // Readers see no difference, so the change of a secret is the evidence.
-        Wish::Migrate => {
+        Wish::Convert => {
             let (mut batch, evidence) = make(&Wish::Secret { name: format!("migrated{tag}") }, number, view, at, ids)?;
             batch.changes.push(Change::Migrate);
             Some((batch.needing(skep_store::Format::NEWEST), evidence))

@@ -7,7 +7,7 @@
 //! - pauses: a daemon ignores the limit of its freeze;
 //! - passwords: every node gets every job;
 //! - histories: a history outlasts its target. Seed 76 (`--model`) found a real fault: retention began while a
-//!   companion was still being uploaded;
+//!   group member was still being uploaded;
 //! - schedules: a run does not cover its due time; a job that a restarted daemon has lost is awaited for ever;
 //! - restores: the swap comes with the first copy; the old data is discarded at once;
 //! - standbys: a promotion ignores the lease, the copy's age, or the rest of its group; a restore keeps the standby.

@@ -16,7 +16,7 @@ pub(crate) struct Histories {
     saved_together: BTreeSet<(String, BTreeSet<String>)>,
 }
 
-fn with_companions(name: &str, snapshot: &Snapshot) -> BTreeSet<String> {
+fn with_group_members(name: &str, snapshot: &Snapshot) -> BTreeSet<String> {
     snapshot.details.companions.iter().cloned().chain([name.to_owned()]).collect()
 }
 
@@ -43,7 +43,7 @@ impl Histories {
             if targets.find(target, name, &snapshot.id).is_none() {
                 return Err(format!("the last good backup of {name} is {}, which {place} does not have", snapshot.id));
             }
-            let names = with_companions(name, snapshot);
+            let names = with_group_members(name, snapshot);
             if names.iter().all(|other| last_good(other).is_some_and(|own| own.moment == snapshot.moment)) {
                 self.saved_together.insert((place.clone(), names.clone()));
             }
@@ -51,7 +51,7 @@ impl Histories {
         }
         // Volumes that have been saved apart since are no longer needed together.
         let is_current = |names: &BTreeSet<String>| {
-            names.iter().all(|name| last_good(name).is_some_and(|own| with_companions(name, own) == *names))
+            names.iter().all(|name| last_good(name).is_some_and(|own| with_group_members(name, own) == *names))
         };
         self.saved_together.retain(|together| wanted.contains(together) && is_current(&together.1));
         match self.saved_together.iter().find(|(_, names)| !have_a_common_moment(targets, target, names)) {

@@ -96,7 +96,7 @@ fn places<'a>(view: &'a View, task: &Task) -> Option<Vec<&'a NodeId>> {
         names
     };
     let mut names: BTreeSet<String> = volumes_of(task).into_iter().collect();
-    if names.is_empty() || task.slot.is_none() || !view.is_migrated() {
+    if names.is_empty() || task.slot.is_none() || !view.is_converted() {
         return None;
     }
     let mut others: Vec<_> = view.tasks().filter(|task| task.is_wanted() && task.slot.is_some()).collect();

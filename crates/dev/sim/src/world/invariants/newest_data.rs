@@ -2,7 +2,7 @@
 //! on one host at a time, and the last copy that has all of them is never discarded.
 //!
 //! Only a user can give data up, by promoting or restoring another copy, forgetting the volume or removing it. Tasks
-//! that got their node before such a choice, or before the migration, may go on with another copy until their host
+//! that got their node before such a choice, or before the conversion, may go on with another copy until their host
 //! learns of it. An automatic promotion gives data up too, and excuses no task.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use crate::world::volumes::{DataEvent, FirstHome, Folder, Mounter, Writes};
 
 #[derive(Default)]
 pub(crate) struct NewestData {
-    /// Tasks that got their node before the migration; `None` until then.
-    before_migration: Option<BTreeSet<TaskId>>,
+    /// Tasks that got their node before the conversion; `None` until then.
+    before_conversion: Option<BTreeSet<TaskId>>,
     volumes: BTreeMap<String, Promise>,
 }
 
@@ -45,7 +45,7 @@ impl Promise {
 
 impl NewestData {
     fn promise(&mut self, name: &str) -> Option<&mut Promise> {
-        let earlier = self.before_migration.as_ref()?;
+        let earlier = self.before_conversion.as_ref()?;
         Some(self.volumes.entry(name.to_owned()).or_insert_with(|| Promise::of(None, earlier.clone())))
     }
 }
@@ -53,7 +53,7 @@ impl NewestData {
 impl Invariant for NewestData {
     fn data(&mut self, event: &DataEvent<'_>) -> Holds {
         match *event {
-            DataEvent::Migrated { earlier } => self.before_migration = Some(earlier.clone()),
+            DataEvent::Converted { earlier } => self.before_conversion = Some(earlier.clone()),
             DataEvent::FirstHome { name, home, folder } => {
                 let Some(promise) = self.promise(name) else { return Ok(()) };
                 check_first_home(name, home, folder)?;
@@ -113,7 +113,7 @@ impl Invariant for NewestData {
     }
 }
 
-/// Checks that a volume from before the migration gets its home where its task runs, or else where it has data.
+/// Checks that a volume from before the conversion gets its home where its task runs, or else where it has data.
 fn check_first_home(name: &str, home: &FirstHome, folder: Option<&Folder>) -> Holds {
     let FirstHome { host, placed_on, running_on, data_on } = home;
     if let Some(other) = running_on.first().filter(|_| !running_on.contains(host)) {

@@ -82,7 +82,7 @@ impl Invariant for Restores {
             DataEvent::Chosen { name, .. } | DataEvent::RemovedByUser { name, .. } => drop(self.promises.remove(name)),
             DataEvent::Discarded { .. }
             | DataEvent::FailedOver { .. }
-            | DataEvent::Migrated { .. }
+            | DataEvent::Converted { .. }
             | DataEvent::FirstHome { .. }
             | DataEvent::EveryHost { .. } => {}
         }

@@ -86,7 +86,7 @@ impl Invariant for Stacks {
         let earlier = before.map(|(_, status)| status).unwrap_or_default();
         let rollout = status.rollout.as_ref().or(earlier.rollout.as_ref());
         let revision = rollout.map_or(stack.wanted, |rollout| rollout.revision);
-        let is_taking_back = earlier
+        let is_rolling_back = earlier
             .rollout
             .as_ref()
             .is_some_and(|rollout| rollout.revision == revision && matches!(rollout.phase, Phase::TakingBack { .. }));
@@ -102,7 +102,7 @@ impl Invariant for Stacks {
                     if was_edited {
                         return Err(format!("the leader changes {name} at entry {}, after a user's edit", entry.index));
                     }
-                    self.check_write(revision, is_taking_back, new.as_deref(), entry.state)?;
+                    self.check_write(revision, is_rolling_back, new.as_deref(), entry.state)?;
                     self.done.entry(revision).or_default().written.insert(name);
                 }
                 Object::Task(old, Some(task)) => {
@@ -166,12 +166,12 @@ impl Stacks {
         }
     }
 
-    fn check_write(&self, number: u64, is_taking_back: bool, new: Option<&Service>, state: &State) -> Holds {
+    fn check_write(&self, number: u64, is_rolling_back: bool, new: Option<&Service>, state: &State) -> Holds {
         let (Some(revision), Some(new)) = (self.revisions.get(&number), new) else { return Ok(()) };
         let name = &new.spec.name;
         if new.spec.mode.is_job() {
             let has_run = self.done.get(&number).is_some_and(|done| done.written.contains(name));
-            if has_run || is_taking_back || matches!(revision.origin, Origin::Rollback { .. }) {
+            if has_run || is_rolling_back || matches!(revision.origin, Origin::Rollback { .. }) {
                 return Err(format!(
                     "{name} runs for revision {number} ({:?}), which needs no more run",
                     revision.origin
@@ -179,7 +179,7 @@ impl Stacks {
             }
         }
         let gates =
-            revision.content.services.get(name).filter(|_| !is_taking_back).into_iter().flat_map(|entry| &entry.gates);
+            revision.content.services.get(name).filter(|_| !is_rolling_back).into_iter().flat_map(|entry| &entry.gates);
         for gate in gates {
             let Some(wanted) = revision.content.services.get(&gate.service) else { continue };
             let needed = match gate.condition {

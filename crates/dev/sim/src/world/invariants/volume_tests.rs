@@ -36,7 +36,7 @@ fn write(data: &mut NewestData, writer: &Mounter, folder: &Folder, elsewhere: Ve
 /// Returns the invariant after the first task has made the writes 1 and 2 on the first host.
 fn two_writes() -> NewestData {
     let mut data = NewestData::default();
-    data.data(&DataEvent::Migrated { earlier: &BTreeSet::new() }).unwrap();
+    data.data(&DataEvent::Converted { earlier: &BTreeSet::new() }).unwrap();
     write(&mut data, &task(1, 0), &folder(1, &[1, 2]), Vec::new()).unwrap();
     data
 }

@@ -35,7 +35,7 @@ impl Mounter {
 /// Something that happened to the data of the volume `name`.
 pub(crate) enum DataEvent<'a> {
     /// The swarm begins to keep homes. The `earlier` tasks got their nodes before that.
-    Migrated {
+    Converted {
         earlier: &'a BTreeSet<TaskId>,
     },
     FirstHome {
@@ -83,10 +83,10 @@ pub(crate) enum DataEvent<'a> {
 #[derive(Debug)]
 pub(crate) struct FirstHome {
     pub(crate) host: HostId,
-    /// Hosts whose tasks from before the migration are wanted, and those of them on which one runs.
+    /// Hosts whose tasks from before the conversion are wanted, and those of them on which one runs.
     pub(crate) placed_on: BTreeSet<HostId>,
     pub(crate) running_on: BTreeSet<HostId>,
-    /// Ready hosts that have data from before the migration.
+    /// Ready hosts that have data from before the conversion.
     pub(crate) data_on: BTreeSet<HostId>,
 }
 

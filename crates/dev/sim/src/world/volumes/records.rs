@@ -32,8 +32,8 @@ pub(super) struct Records {
     pub(super) sources: BTreeMap<String, HostId>,
     /// All tasks that ever had a node.
     placed: BTreeSet<TaskId>,
-    /// The tasks with a node, and the last serial number, at the migration.
-    migrated: Option<(BTreeSet<TaskId>, u64)>,
+    /// The tasks with a node, and the last serial number, at the conversion.
+    converted: Option<(BTreeSet<TaskId>, u64)>,
     known: BTreeMap<String, Record>,
 }
 
@@ -62,10 +62,10 @@ impl World {
         if events.is_none() {
             records.note_all(view);
         }
-        if view.is_migrated() && records.migrated.is_none() {
+        if view.is_converted() && records.converted.is_none() {
             records.note_all(view);
-            records.migrated = Some((records.placed.clone(), self.volumes.serial));
-            let holds = self.watch.data(&DataEvent::Migrated { earlier: &records.placed });
+            records.converted = Some((records.placed.clone(), self.volumes.serial));
+            let holds = self.watch.data(&DataEvent::Converted { earlier: &records.placed });
             self.check(holds);
         }
         // An external volume has a record for a moment if its service is created before a host has reported it.
@@ -128,7 +128,7 @@ impl World {
     }
 
     fn first_home(&mut self, view: &View, name: &str, node: &NodeId) {
-        let Some((earlier, serial)) = &self.volumes.records.migrated else { return };
+        let Some((earlier, serial)) = &self.volumes.records.converted else { return };
         let mounts = |task: &Task| local_volumes(&task.spec.container, task.slot).iter().any(|volume| volume == name);
         let is_earlier = |task: &Task| earlier.contains(&task.id) && task.slot.is_some() && task.is_live();
         let tasks = || view.tasks().filter(|task| is_earlier(task) && mounts(task));
@@ -168,9 +168,9 @@ impl World {
 }
 
 impl Volumes {
-    /// Records the tasks that a leader places before it knows of the migration, which may precede them in the log.
+    /// Records the tasks that a leader places before it knows of the conversion, which may precede them in the log.
     pub(crate) fn note_decision(&mut self, view: &View, batch: &Batch) {
-        for change in batch.changes.iter().filter(|_| !view.is_migrated()) {
+        for change in batch.changes.iter().filter(|_| !view.is_converted()) {
             let placed = match change {
                 Change::CreateTask(task) if task.node_id.is_some() => &task.id,
                 Change::AssignTask { task_id, .. } => task_id,

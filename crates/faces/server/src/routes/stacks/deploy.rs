@@ -32,7 +32,7 @@ use crate::state::ServerState;
 const MAX_MONITOR: Duration = Duration::from_hours(24);
 const BASE: &str = "A revision's number. The files and variables that the bundle lacks come from it.";
 const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
-const WRITERS: &str = "With `1`, a failure also takes back a service whose new image has run on its volumes.";
+const WRITERS: &str = "With `1`, a failure also rolls back a service whose new image has run on its volumes.";
 const LEAVE: &str = "A volume or a folder of a host whose data may go out of use. It may be repeated.";
 pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
 

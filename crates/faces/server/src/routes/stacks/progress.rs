@@ -168,7 +168,7 @@ async fn routing(State(state): State<ServerState>, query: Params) -> Result<Json
     Ok(Json(hosts.iter().map(NodeId::to_string).collect()))
 }
 
-/// Reads the lines at once, because the take-back removes a service that the failed revision has added.
+/// Reads the lines at once, because the rollback removes a service that the failed revision has added.
 async fn with_last_lines(node: &Node, mut report: FailureReport, task: Option<TaskId>) -> FailureReport {
     let Some(task) = task else { return report };
     let request =

@@ -19,7 +19,7 @@ impl Preparation {
         if self.files.is_empty() {
             return Ok(());
         }
-        let folder = self.engine.bundle(&self.record.id).join(SECRETS);
+        let folder = self.engine.oci_bundle(&self.record.id).join(SECRETS);
         rootfs::mount_secrets_tmpfs(&folder).map_err(EngineError::file("failed to mount", &folder))?;
         let shared_dir = folder.join(SHARED_DIR);
         let can_share = self.can_share_mount(root);

@@ -1,6 +1,6 @@
 //! Applies the values for one run of a Kubernetes pod's container, and prepares its volumes.
 //!
-//! The variables and arguments are written only to the bundle in the exec root, which no API shows.
+//! The variables and arguments are written only to the OCI bundle in the exec root, which no API shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
@@ -20,9 +20,9 @@ use crate::error::{EngineError, Result};
 use crate::spec::mounts::SpecMount;
 use crate::{ownership, rootfs, spec};
 
-/// File in the bundle for [`Launch::more_variables`](crate::supervisor::protocol::Launch::more_variables).
+/// File in the OCI bundle for [`Launch::more_variables`](crate::supervisor::protocol::Launch::more_variables).
 const LINKS: &str = "links";
-/// File in the bundle that exists if the container was started without `NET_RAW`.
+/// File in the OCI bundle that exists if the container was started without `NET_RAW`.
 const WITHOUT_NET_RAW: &str = "without-net-raw";
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
@@ -47,7 +47,7 @@ impl Engine {
     }
 
     fn run_file(&self, record: &ContainerRecord, name: &str) -> Option<PathBuf> {
-        record.setup().map(|_| self.bundle(&record.id).join(name)).filter(|path| path.exists())
+        record.setup().map(|_| self.oci_bundle(&record.id).join(name)).filter(|path| path.exists())
     }
 
     /// Adds the variables with which such a container was started, perhaps by an earlier daemon.
@@ -55,7 +55,7 @@ impl Engine {
         if record.setup().is_none() {
             return Ok(());
         }
-        let path = self.bundle(&record.id).join("config.json");
+        let path = self.oci_bundle(&record.id).join("config.json");
         let spec = fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<serde_json::Value>(&text)?));
         let spec = spec.map_err(EngineError::file("failed to read", &path))?;
         let lines = spec["process"]["env"].as_array().into_iter().flatten();
@@ -103,7 +103,7 @@ impl Preparation {
         args.extend(values.words);
         set_links(env, &values.links, !self.reads_variables);
         set_variables(env, &values.variables);
-        let bundle = self.engine.bundle(&record.id);
+        let bundle = self.engine.oci_bundle(&record.id);
         let closed =
             fs::create_dir_all(&bundle).and_then(|()| fs::set_permissions(&bundle, Permissions::from_mode(0o700)));
         closed.map_err(EngineError::file("failed to create", &bundle))?;

@@ -173,9 +173,12 @@ async fn the_key_has_the_chosen_type_and_the_chain_the_preferred_root() {
         (KeyType::Rsa2048, &rcgen::PKCS_RSA_SHA256, root_name(&chains[1]), &chains[1]),
     ] {
         let resolver = Resolver { key_type, preferred_chain: root, ..usual.clone() };
-        let bundle = order_again(&resolver, &credentials, None).await.unwrap();
-        assert_eq!((KeyPair::from_pem(&bundle).unwrap().algorithm(), pem::public_part(&bundle)), (algorithm, &**chain));
-        pem::key(&bundle).unwrap();
+        let pem_text = order_again(&resolver, &credentials, None).await.unwrap();
+        assert_eq!(
+            (KeyPair::from_pem(&pem_text).unwrap().algorithm(), pem::public_part(&pem_text)),
+            (algorithm, &**chain)
+        );
+        pem::key(&pem_text).unwrap();
     }
 }
 

@@ -32,8 +32,8 @@ impl<'a> Catalog<'a> {
         Self(of_volumes.map(|listing| (listing.name.as_str(), listing)).collect())
     }
 
-    /// Returns the companions that a snapshot names, and that have no listing here.
-    pub(super) fn unlisted_companions(&self) -> BTreeSet<&'a str> {
+    /// Returns the group members that a snapshot names, and that have no listing here.
+    pub(super) fn unlisted_group_members(&self) -> BTreeSet<&'a str> {
         let snapshots = self.0.values().flat_map(|listing| &listing.snapshots);
         let companions = snapshots.flat_map(|snapshot| &snapshot.details.companions).map(String::as_str);
         companions.filter(|name| !self.0.contains_key(name)).collect()
@@ -50,7 +50,7 @@ impl<'a> Catalog<'a> {
         Ok(Choice { snapshots: [(name, snapshot)].into(), notes })
     }
 
-    /// Chooses a volume's snapshot, with its companions.
+    /// Chooses a volume's snapshot, with its group members.
     pub(super) fn in_place(&self, name: &'a str, id: &str) -> Result<Choice<'a>> {
         let snapshot = self.one(name, id)?;
         let mut choice = if id.is_empty() { self.newest_whole(&[name])? } else { self.whole(&[name], snapshot)? };
@@ -123,13 +123,13 @@ impl<'a> Catalog<'a> {
         names.iter().partition(|name| newest.is_none_or(|snapshot| has_volume(snapshot, name)))
     }
 
-    /// Returns the newest moment that all the volumes and their companions have. Each volume has a snapshot.
+    /// Returns the newest moment that all the volumes and their group members have. Each volume has a snapshot.
     fn newest_whole(&self, names: &[&'a str]) -> Result<Choice<'a>> {
         let snapshots = names.iter().flat_map(|name| self.newest_first(name));
         let by_moment = BTreeMap::from_iter(snapshots.map(|snapshot| (snapshot.moment, snapshot)));
         let mut newest_partial = None;
         for (moment, snapshot) in by_moment.into_iter().rev() {
-            match self.with_companions(names, moment) {
+            match self.with_group_members(names, moment) {
                 Ok(snapshots) => {
                     let passed_over = newest_partial.map(|(newer, lacking)| self.passed_over(names, newer, lacking));
                     return Ok(Choice { snapshots, notes: Vec::from_iter(passed_over) });
@@ -154,15 +154,15 @@ impl<'a> Catalog<'a> {
         let mut sentence =
             format!("Newer snapshots, up to {moment}, are passed over, because {lacking} lacks their moment.");
         let present = Vec::from_iter(names.iter().copied().filter(|name| self.at(name, newer.moment).is_some()));
-        if self.with_companions(&present, newer.moment).is_ok() {
+        if self.with_group_members(&present, newer.moment).is_ok() {
             sentence += &format!(" `--snapshot {}` restores them without it.", newer.short_id());
         }
         sentence
     }
 
-    /// Returns the volumes and their companions at the moment of a snapshot that the user chose.
+    /// Returns the volumes and their group members at the moment of a snapshot that the user chose.
     fn whole(&self, names: &[&'a str], chosen: &'a Snapshot) -> Result<Choice<'a>> {
-        let mut snapshots = self.with_companions(names, chosen.moment).or_else(|lacking| {
+        let mut snapshots = self.with_group_members(names, chosen.moment).or_else(|lacking| {
             self.check_readable(lacking)?;
             Err(format!(
                 "{lacking} belongs with snapshot {}, but has none of that moment. Choose another, or restore under a \
@@ -180,7 +180,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// The error is the name of a volume that lacks the moment.
-    fn with_companions(&self, names: &[&'a str], moment: Timestamp) -> std::result::Result<Snapshots<'a>, &'a str> {
+    fn with_group_members(&self, names: &[&'a str], moment: Timestamp) -> std::result::Result<Snapshots<'a>, &'a str> {
         let mut found = Snapshots::new();
         let mut wanted = names.to_vec();
         while let Some(name) = wanted.pop() {

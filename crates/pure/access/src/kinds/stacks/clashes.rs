@@ -13,13 +13,13 @@ use crate::request::Request;
 
 /// Names and published ports, with the services that have them.
 #[derive(Default)]
-struct Claims<'a> {
+struct InUse<'a> {
     /// In lower case, as the store compares them.
     names: BTreeMap<String, &'a ServiceSpec>,
     ports: BTreeMap<(Protocol, u16), (PublishMode, &'a ServiceSpec)>,
 }
 
-impl<'a> Claims<'a> {
+impl<'a> InUse<'a> {
     fn add_ports(&mut self, spec: &'a ServiceSpec, ports: &[PortConfig]) {
         for port in ports.iter().filter(|port| port.published_port != 0) {
             self.ports.insert((port.protocol, port.published_port), (port.mode, spec));
@@ -66,18 +66,18 @@ fn described(spec: &ServiceSpec) -> String {
 
 pub(super) fn check(request: &Request<'_>, present: &Present<'_>, content: &Content) -> Result<()> {
     let view = present.view;
-    let mut claims = Claims::default();
+    let mut in_use = InUse::default();
     for service in view.services().filter(|service| !present.live.contains_key(service.spec.name.as_str())) {
-        claims.add(&service.spec);
-        claims.add_ports(&service.spec, service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
+        in_use.add(&service.spec);
+        in_use.add_ports(&service.spec, service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     }
     let others = view.all::<Stack>().filter(|stack| stack.name != present.name);
     for revision in others.filter_map(|stack| view.coming_revision(stack.name)) {
-        revision.content.services.values().for_each(|entry| claims.add(&entry.spec));
+        revision.content.services.values().for_each(|entry| in_use.add(&entry.spec));
     }
     for spec in content.services.values().map(|entry| &entry.spec) {
-        claims.check(spec)?;
-        claims.add(spec);
+        in_use.check(spec)?;
+        in_use.add(spec);
         if spec.ingress_ports().next().is_some() && view.ingress_network().is_none() {
             return Err(Denied::precondition(format!(
                 "{} needs the ingress network, and the swarm has none",

@@ -46,7 +46,7 @@ pub(crate) fn note(view: &View, mut admitted: Admitted) -> Result<Admitted> {
                 marks.push(view.put(Resource::with_status(name, stack, stored.status.clone())));
             }
             // This changes nothing, and is refused if a first deploy has come before it.
-            None if view.is_migrated() => {
+            None if view.is_converted() => {
                 marks.push(Change::Delete { key: ResourceKey::of::<Stack>(name), version: 0 })
             }
             None => {}
@@ -57,7 +57,7 @@ pub(crate) fn note(view: &View, mut admitted: Admitted) -> Result<Admitted> {
 }
 
 /// Whether the change belongs to the return from a failed deploy, which [`super::revisions`] has checked.
-pub(crate) fn is_take_back(view: &View, change: &Change) -> bool {
+pub(crate) fn is_rollback_after_failure(view: &View, change: &Change) -> bool {
     let mut stacks = stacks_of_service(view, change).filter_map(|name| view.get::<Stack>(name));
     stacks.any(|stack| {
         let phase = stack.status.rollout.as_ref().map(|rollout| &rollout.phase);

@@ -9,7 +9,7 @@ use skep_model::workload::{OrdinalRules, RolloutRules};
 use skep_store::SlotKey;
 
 use super::Pod;
-use crate::claim::predecessors;
+use crate::only_writer::predecessors;
 use crate::orchestrate::{ServiceReconciler, TaskStart, fence, goal, is_over, reap};
 
 type BySlot = BTreeMap<u64, Pod>;

@@ -9,7 +9,7 @@ use skep_model::workload::{RolloutRules, RolloutStrategy};
 use skep_store::SlotKey;
 
 use super::Pod;
-use crate::claim::Claim;
+use crate::only_writer::OnlyWriter;
 use crate::orchestrate::{ServiceReconciler, TaskStart, is_over};
 
 impl ServiceReconciler<'_> {
@@ -44,7 +44,7 @@ impl ServiceReconciler<'_> {
 
     /// Whether a pod must not run beside the one that it replaces, as the only writer of its storage (ADR 0022).
     fn is_exclusive(&self, service: &Service) -> bool {
-        self.fenced || Claim::of_template(self.plan.view(), service, &service.spec.task, None).is_some()
+        self.fenced || OnlyWriter::of_template(self.plan.view(), service, &service.spec.task, None).is_some()
     }
 
     fn has_old_pods_running(&self, service: &Service) -> bool {

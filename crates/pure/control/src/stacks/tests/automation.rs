@@ -11,7 +11,7 @@ fn web(image: &str, labels: &str) -> Content {
 }
 
 #[test]
-fn a_deploy_waits_for_its_canary_and_is_taken_back_if_that_fails() {
+fn a_deploy_waits_for_its_canary_and_is_rolled_back_if_that_fails() {
     const CANARY: &str = "skep.canary=10%,30m";
     let mut world = world();
     world.deploy(web("one", CANARY));

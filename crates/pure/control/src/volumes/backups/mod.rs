@@ -86,7 +86,7 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run]) {
 /// Names of the volumes and repositories that no other run may use meanwhile.
 fn needed_by(scene: &Scene<'_>, work: &Work) -> BTreeSet<String> {
     match work {
-        Work::Backup(names) => save::with_companions(scene, names),
+        Work::Backup(names) => save::with_group_members(scene, names),
         Work::Restore { volumes, .. } => {
             volumes.iter().flat_map(|(name, source)| [name, &source.from]).cloned().collect()
         }

@@ -64,10 +64,10 @@ fn choose_nodes(
         let group = scene.uses.group(view, name);
         let of_group = || [name].into_iter().chain(&*group.names);
         let companions = of_group().chain(&restoration.snapshot.details.companions);
-        let of_companion = companions.filter_map(|other| chosen.get(other)).next();
+        let of_group_member = companions.filter_map(|other| chosen.get(other)).next();
         let mut homes =
             of_group().chain([&restoration.from]).filter_map(|name| scene.records.get(name)?.status.home.node());
-        let node = match requested.or(of_companion).or_else(|| homes.find(|home| can_restore(home))) {
+        let node = match requested.or(of_group_member).or_else(|| homes.find(|home| can_restore(home))) {
             Some(node) => node.clone(),
             None => {
                 let fitting = destinations.ranked(&group.slots()).into_iter().find(can_restore);

@@ -10,13 +10,13 @@ use super::run::{Run, Scene};
 use crate::volumes::policies::{self, stack_of};
 
 /// Adds to each paused volume the other paused volumes of its tasks. A database's files are of no use without its log.
-pub(super) fn with_companions(scene: &Scene<'_>, names: &BTreeSet<String>) -> BTreeSet<String> {
+pub(super) fn with_group_members(scene: &Scene<'_>, names: &BTreeSet<String>) -> BTreeSet<String> {
     let is_off = |name: &str| policies::for_backups(scene.uses, name).is_some_and(|(policy, _)| policy.is_off);
-    let companions = names.iter().flat_map(|name| paused_companions(scene, name));
+    let companions = names.iter().flat_map(|name| paused_group_members(scene, name));
     companions.filter(|name| !is_off(name)).chain(names.iter().cloned()).collect()
 }
 
-fn paused_companions(scene: &Scene<'_>, name: &str) -> Vec<String> {
+fn paused_group_members(scene: &Scene<'_>, name: &str) -> Vec<String> {
     let is_paused = |name: &str| {
         let has_home = scene.records.get(name).is_some_and(|volume| volume.home().is_some());
         has_home && matches!(method(scene, name), Method::Paused { .. })
@@ -64,7 +64,7 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
         stack_volumes: stack.as_ref().map_or_else(Vec::new, |stack| wanted_of_stack(scene, stack)),
         revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
         stack,
-        companions: paused_companions(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
+        companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
     };
     let commands = policies::commands(scene.view, scene.uses, name);
     let job = Job::Save { marker, method: method(scene, name), details, commands };

@@ -1,4 +1,4 @@
-//! Follows each good backup with the upkeep of its repository: a trial restore now and then, and retention.
+//! Follows each good backup with the upkeep of its repository: a test restore now and then, and retention.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::progress;
 use super::run::{Run, Scene};
 use crate::volumes::policies;
 
-/// Time between trial restores.
-const TRIAL_PERIOD: Duration = Duration::from_hours(7 * 24);
+/// Time between test restores.
+const TEST_RESTORE_PERIOD: Duration = Duration::from_hours(7 * 24);
 
 pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
     let unfinished = || runs.iter().filter(|run| !run.status.stage.has_ended());
@@ -33,7 +33,7 @@ fn node_for(scene: &Scene<'_>, name: &str) -> Option<NodeId> {
     scene.records.get(name).filter(|volume| volume.is_at_hand(scene.view))?.status.home.node().cloned()
 }
 
-/// After a failure the trial is repeated, so that nothing old is removed while new snapshots cannot be restored.
+/// After a failure the test restore is repeated, so that nothing old is removed while new snapshots cannot be restored.
 pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     let Some(node) = node_for(scene, name) else {
         // The history still asks for it, so a new run is made when there is a node.
@@ -47,7 +47,8 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
         run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
         return;
     };
-    let recent_trial = history.trial.as_ref().filter(|trial| (trial.at..trial.at.plus(TRIAL_PERIOD)).contains(&now));
+    let recent_trial =
+        history.trial.as_ref().filter(|trial| (trial.at..trial.at.plus(TEST_RESTORE_PERIOD)).contains(&now));
     let proven = recent_trial.filter(|_| history.upkeep_failure.is_none()).map(|trial| trial.snapshot.clone());
     let trial = proven.is_none().then(|| last_good.id.clone());
     let keep = proven.into_iter().chain([last_good.id.clone()]).chain(awaited(scene.view, name)).collect();
@@ -75,8 +76,8 @@ fn retention(scene: &Scene<'_>, name: &str) -> Option<Retention> {
     policy.retention.or(of_target).filter(|_| !has_partner_behind(scene, name))
 }
 
-/// Whether a companion lacks the volume's last moment, or the backups of a scheduled volume of its stack fail. The last
-/// moment that all of them have must stay.
+/// Whether a group member lacks the volume's last moment, or the backups of a scheduled volume of its stack fail. The
+/// last moment that all of them have must stay.
 fn has_partner_behind(scene: &Scene<'_>, name: &str) -> bool {
     let last_good = |name: &str| scene.histories.get(name)?.last_good.as_ref();
     let Some(Snapshot { moment, details, .. }) = last_good(name) else { return false };

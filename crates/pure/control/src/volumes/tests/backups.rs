@@ -230,7 +230,7 @@ fn a_short_outage_ends_no_backup_but_a_restarted_daemon_does() {
 }
 
 #[test]
-fn a_restore_is_tried_after_the_first_backup_after_a_failed_trial_and_after_a_week() {
+fn a_restore_is_tried_after_the_first_backup_after_a_failed_test_and_after_a_week() {
     let mut world = swarm_with_target(2);
     world.database("db", "data", |spec| label(spec, "skep.backup.keep", "last=2"));
     let mut runs = 0;
@@ -263,7 +263,7 @@ fn no_snapshot_is_removed_while_the_service_with_the_retention_is_gone() {
 }
 
 #[test]
-fn no_snapshot_is_removed_while_the_backups_of_a_companion_fail() {
+fn no_snapshot_is_removed_while_the_backups_of_a_group_member_fail() {
     let mut world = swarm_with_target(2);
     world.database("db", "data", |spec| mount(spec, "wal"));
     world.back_up("run", "data");

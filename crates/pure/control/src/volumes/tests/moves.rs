@@ -114,7 +114,7 @@ fn a_host_that_joins_again_and_mounts_its_data_late_is_the_home_again() {
 }
 
 #[test]
-fn a_drain_that_is_taken_back_ends_the_move() {
+fn a_drain_that_is_undone_ends_the_move() {
     let mut world = swarm(2);
     let db = world.database("db", "data", |_| {});
     drain(&mut world, "n1");

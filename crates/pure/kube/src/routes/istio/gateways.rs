@@ -12,8 +12,8 @@ use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::Kind;
+use crate::routes::admission;
 use crate::routes::attachment::common_host;
-use crate::routes::claim;
 use crate::routes::gateway::proxy_settings;
 use crate::routes::public::is_public;
 use crate::routes::values::{Field, is_dns_name};
@@ -68,8 +68,8 @@ impl Kind for Gateways {
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         let servers = Field::spec(write, object).get("servers").items()?;
         let ports = servers.iter().map(check).collect::<Result<BTreeSet<_>, _>>()?;
-        claim::refuse_annotations(write, object)?;
-        claim::guard(write, object, old);
+        admission::refuse_annotations(write, object)?;
+        admission::guard(write, object, old);
         let settings = proxy_settings(write.view);
         for advice in ports.iter().filter_map(|port| settings.entry_point_at(&port.to_string()).err()) {
             write.warn(advice);

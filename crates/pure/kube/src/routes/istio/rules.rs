@@ -10,7 +10,7 @@ use skep_model::route_set::{
 use super::reach;
 use crate::fields::{Fields, Use};
 use crate::json::Json;
-use crate::routes::claim::Budget;
+use crate::routes::admission::Budget;
 use crate::routes::rules::millis;
 use crate::routes::values::Field;
 

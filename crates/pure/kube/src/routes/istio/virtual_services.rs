@@ -12,7 +12,7 @@ use super::{reach, rules};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
-use crate::routes::claim::{self, Budget};
+use crate::routes::admission::{self, Budget};
 use crate::routes::values::Field;
 use crate::write::Write;
 
@@ -42,12 +42,12 @@ impl Kind for VirtualServices {
         let routes = compile(&Field::spec(write, object), object)?;
         let names = gateways_of(object);
         if !names.is_empty() || old.is_some_and(|old| !gateways_of(old).is_empty()) {
-            claim::guard(write, object, old);
+            admission::guard(write, object, old);
         }
         if !names.is_empty() {
             let servers = Vec::from_iter(names.iter().flat_map(|name| servers_of(write, name, object)));
             let set = from_outside(&routes, &servers).map_err(|why| write.invalid("spec", why))?;
-            claim::store(write, set);
+            admission::store(write, set);
         } else if let Some(removal) = write.view.delete::<RouteSet>(&write.name.to_string()) {
             write.change(removal);
         }
@@ -55,7 +55,7 @@ impl Kind for VirtualServices {
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        claim::guard_removal(write);
+        admission::guard_removal(write);
         reach::store(write, None)
     }
 

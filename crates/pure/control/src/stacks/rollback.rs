@@ -23,7 +23,7 @@ use crate::plan::Plan;
 /// Time for which a service that the failed revision added is kept, so that a client can read its last lines.
 const LOGS_KEPT: Duration = Duration::from_secs(5);
 
-struct TakeBack<'a> {
+struct Rollback<'a> {
     plan: &'a mut Plan,
     view: &'a View,
     failed: &'a Revision,
@@ -48,7 +48,7 @@ pub(super) fn step(
     let Some(good) = view.revision(&failed.stack, to) else {
         return Next::End(Outcome::NotRestored { failure, left: vec![format!("Revision {to} is gone.")] });
     };
-    let mut work = TakeBack { plan, view, failed, good, rollout, ids, left: Vec::new(), is_done: true };
+    let mut work = Rollback { plan, view, failed, good, rollout, ids, left: Vec::new(), is_done: true };
     work.restore_all(&failure.service);
     work.remove_added();
     if !work.is_done {
@@ -83,7 +83,7 @@ fn replaced_volumes<'a>(view: &View, revision: &'a Revision) -> BTreeSet<&'a str
     volumes
 }
 
-impl<'a> TakeBack<'a> {
+impl<'a> Rollback<'a> {
     fn restore_all(&mut self, failed_service: &str) {
         let content = &self.failed.content;
         if self.restore(failed_service) {

@@ -1,4 +1,4 @@
-//! Migrates a swarm to the newest state format once every host is upgraded (ADR 0024).
+//! Converts a swarm to the newest state format once every host is upgraded (ADR 0024).
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl LeaderLoop for FormatUpgrade {
         let is_founded = view.cluster().is_some();
         if is_founded && let Some(batch) = batch_to(&view, format) {
             self.consensus.propose_as_leader(self.term, batch).await.map_err(internal)?;
-            tracing::info!(%format, "migrated the swarm's state");
+            tracing::info!(%format, "converted the swarm's state");
         }
         Ok(Some(now().plus(CHECK_PERIOD)))
     }
@@ -50,7 +50,7 @@ impl LeaderLoop for FormatUpgrade {
 
 /// Returns the batch that brings the state to `format`, unless it is there already.
 fn batch_to(view: &View, format: Format) -> Option<Batch> {
-    if format >= Format::RESOURCES && !view.is_migrated() {
+    if format >= Format::RESOURCES && !view.is_converted() {
         return Some(Batch::new(now(), vec![Change::Migrate]).needing(format));
     }
     (view.format() < format).then(|| Batch::new(now(), Vec::new()).needing(format))

@@ -1,4 +1,4 @@
-//! Host upkeep: the progress of a drain, and the steps of `skep swarm upgrade`. Docker has no such routes.
+//! Host maintenance: the progress of a drain, and the steps of `skep swarm upgrade`. Docker has no such routes.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use skep_api::upkeep::{
 };
 use skep_installer::{Offer, Staged};
 use skep_model::node::Availability;
-use skep_monitor::upkeep::{drain, upgrade};
+use skep_monitor::maintenance::{drain, upgrade};
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};

@@ -15,9 +15,9 @@ const KILL: Duration = Duration::from_secs(1);
 /// Clocks differ in rate by less than one part in this many.
 const CLOCKS: u32 = 50;
 
-/// A task's claim to be the only writer of its storage.
+/// The terms on which a task is the only writer of its storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct OnlyWriter {
     /// Time for which its node must be down before another task may write.
     pub(crate) delay: Duration,
     /// True if the spec shows that other hosts may reach the storage: the leader then keeps the delay. Otherwise the
@@ -25,13 +25,13 @@ pub(crate) struct Claim {
     pub(crate) is_shared: bool,
 }
 
-impl Claim {
+impl OnlyWriter {
     /// The mounts are the task's; everything else is the service's, so that a change counts during an outage.
     pub(crate) fn of(view: &View, service: &Service, task: &Task) -> Option<Self> {
-        let mut claim = Self::of_template(view, service, &task.spec, task.stop_after())?;
+        let mut writer = Self::of_template(view, service, &task.spec, task.stop_after())?;
         let mut volumes = task.spec.claimed_volumes(task.slot).filter_map(|name| view.get::<VolumeClaim>(&name));
-        claim.is_shared |= volumes.any(|volume| matches!(volume.spec.backing, Backing::Share { .. }));
-        Some(claim)
+        writer.is_shared |= volumes.any(|volume| matches!(volume.spec.backing, Backing::Share { .. }));
+        Some(writer)
     }
 
     pub(crate) fn of_template(
@@ -41,7 +41,7 @@ impl Claim {
         stop_after: Option<Duration>,
     ) -> Option<Self> {
         // The store has no service with an invalid label.
-        let claim = match failover_delay(&service.spec.labels).ok().flatten() {
+        let writer = match failover_delay(&service.spec.labels).ok().flatten() {
             Some(delay) => Self { delay, is_shared: true },
             None if starts_first(service) => return None,
             None => {
@@ -51,7 +51,7 @@ impl Claim {
                 Self { delay: stop_after.map_or(setting, |after| after.min(setting)), is_shared }
             }
         };
-        (!claim.delay.is_zero()).then_some(claim)
+        (!writer.delay.is_zero()).then_some(writer)
     }
 }
 

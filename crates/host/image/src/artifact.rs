@@ -20,7 +20,7 @@ use super::types::Platform;
 const PROVENANCE: &str = "https://slsa.dev/provenance/v0.2";
 
 #[derive(Clone, Debug, Default)]
-pub struct BundleOptions {
+pub struct ArtifactOptions {
     /// Use Docker's media types, for registries that refuse OCI's.
     pub prefers_docker_types: bool,
     pub manifest_annotations: Labels,
@@ -28,7 +28,7 @@ pub struct BundleOptions {
 }
 
 #[derive(Debug, Default)]
-pub struct Bundle {
+pub struct Artifact {
     pub(super) layers: BTreeMap<DiffId, Descriptor>,
     /// Configs and attestations.
     pub(super) blobs: Vec<Vec<u8>>,
@@ -37,9 +37,9 @@ pub struct Bundle {
     pub(super) images: Vec<Manifest>,
 }
 
-impl Bundle {
+impl Artifact {
     pub(super) fn top(&self) -> &Descriptor {
-        &self.manifests.last().expect("a bundle has an image or an index").0
+        &self.manifests.last().expect("an artifact has an image or an index").0
     }
 
     /// Returns the OCI descriptor of the manifest or index that names point to.
@@ -93,35 +93,36 @@ impl Bundle {
 
 impl ImageStore {
     /// Compresses the leased layers of images, each given by its config and its SLSA provenance. Blocks.
-    pub fn bundle(&self, images: Vec<(Vec<u8>, Option<Value>)>, options: &BundleOptions) -> Result<Bundle> {
-        let mut bundle = Bundle::default();
+    pub fn artifact(&self, images: Vec<(Vec<u8>, Option<Value>)>, options: &ArtifactOptions) -> Result<Artifact> {
+        let mut artifact = Artifact::default();
         for (config, provenance) in images {
             let file = parse_config(&config)?;
             let blobs = file.rootfs.diff_ids.iter().map(|id| self.inner.layers.blob(id)).collect::<Result<Vec<_>>>()?;
             let manifest = compose((Digest::of(&config), config.len() as u64), &blobs, options.prefers_docker_types);
-            bundle.layers.extend(file.rootfs.diff_ids.iter().cloned().zip(manifest.layers.iter().cloned()));
-            let added = bundle.add_manifest(json!(manifest), &options.manifest_annotations, Some(Platform::of(&file)));
+            artifact.layers.extend(file.rootfs.diff_ids.iter().cloned().zip(manifest.layers.iter().cloned()));
+            let added =
+                artifact.add_manifest(json!(manifest), &options.manifest_annotations, Some(Platform::of(&file)));
             if let (Some(predicate), subject) = (provenance, added.digest.clone()) {
-                bundle.add_provenance(&subject, &predicate);
+                artifact.add_provenance(&subject, &predicate);
             }
-            bundle.blobs.push(config);
-            bundle.images.push(manifest);
+            artifact.blobs.push(config);
+            artifact.images.push(manifest);
         }
-        if bundle.manifests.len() != 1 || !options.index_annotations.is_empty() {
-            let manifests: Vec<_> = bundle.manifests.iter().map(|(descriptor, _)| descriptor).collect();
+        if artifact.manifests.len() != 1 || !options.index_annotations.is_empty() {
+            let manifests: Vec<_> = artifact.manifests.iter().map(|(descriptor, _)| descriptor).collect();
             let media_type =
                 if manifests.iter().any(|m| m.media_type == OCI_MANIFEST) { OCI_INDEX } else { DOCKER_LIST };
             let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": manifests });
-            bundle.add_manifest(index, &options.index_annotations, None);
+            artifact.add_manifest(index, &options.index_annotations, None);
         }
-        Ok(bundle)
+        Ok(artifact)
     }
 
     /// Writes an OCI layout. With one platform it is a `docker save` archive, too. Blocks.
-    pub fn write_bundle(&self, bundle: &Bundle, names: &[Reference], output: &mut dyn Write) -> Result<()> {
+    pub fn write_artifact(&self, artifact: &Artifact, names: &[Reference], output: &mut dyn Write) -> Result<()> {
         let names: BTreeSet<_> = names.iter().map(tag_key).collect();
         let mut archive = Archive::new(output);
-        for (id, blob) in &bundle.layers {
+        for (id, blob) in &artifact.layers {
             let path = self.inner.layers.blob_path(id);
             archive.append(
                 &blob_name(&blob.digest),
@@ -129,10 +130,10 @@ impl ImageStore {
                 File::open(&path).map_err(ImageError::io("open", path))?,
             )?;
         }
-        for bytes in bundle.blobs.iter().chain(bundle.manifests.iter().map(|(_, bytes)| bytes)) {
+        for bytes in artifact.blobs.iter().chain(artifact.manifests.iter().map(|(_, bytes)| bytes)) {
             archive.blob(bytes)?;
         }
-        let listed = (bundle.images.len() == 1).then(|| Listed::new(&bundle.images[0], &names));
-        archive.finish(described(bundle.top(), &names), listed.as_slice())
+        let listed = (artifact.images.len() == 1).then(|| Listed::new(&artifact.images[0], &names));
+        archive.finish(described(artifact.top(), &names), listed.as_slice())
     }
 }
