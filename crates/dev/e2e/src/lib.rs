@@ -117,8 +117,7 @@ fn other_daemon() -> Option<String> {
 /// Returns a name that no other lab has, also if several tests share this process, as under `cargo test`.
 pub fn unique_name(prefix: &str) -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
-    // The number has a fixed width, because what a lab leaves is found by the beginning of its name.
-    format!("{prefix}-{}-{:02}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
+    format!("{prefix}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
 /// A lab for one test. It is removed when the value is dropped, also if the test fails.

@@ -11,7 +11,7 @@ pub const FROM: &str = "takeover.from";
 /// Setting of the proxy: the name of a [`Stage`].
 pub const STAGE: &str = "takeover.stage";
 
-/// The other proxy keeps running in all stages, so that its connections can end and each step can be taken back.
+/// The other proxy keeps running in all stages, so that its connections can end and each step can be rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The hosts have routes and certificates. The other proxy has the ports.

@@ -53,8 +53,8 @@ impl Sharing {
             Some(image) => image,
             None => {
                 let offers = offers(&member, &view, &asked).await;
-                let mut offers = offers.iter().filter_map(|offer| offer.image.as_ref());
-                match offers.find(|image| image.id.as_str() == id) {
+                let mut images = offers.iter().filter_map(|offer| offer.image.as_ref());
+                match images.find(|image| image.id.as_str() == id) {
                     Some(image) => image.clone(),
                     None => return require_all(name, &offers).map(|()| None),
                 }

@@ -22,7 +22,7 @@ fn paused_group_members(scene: &Scene<'_>, name: &str) -> Vec<String> {
         has_home && matches!(method(scene, name), Method::Paused { .. })
     };
     let group = if is_paused(name) { scene.uses.group(scene.view, name).names } else { Default::default() };
-    group.iter().cloned().filter(|other| other != name && is_paused(other)).collect()
+    group.iter().filter(|other| *other != name && is_paused(other)).cloned().collect()
 }
 
 fn method(scene: &Scene<'_>, name: &str) -> Method {
