@@ -14,7 +14,7 @@ mod pack;
 mod paths;
 mod trees;
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 use std::collections::BTreeMap;
 
 use skep_compose::{Node, path};
@@ -107,7 +107,9 @@ impl<'a> LocalFiles<'a> {
     /// Returns the paths inside `outer` that need a mount of their own, because they are in another volume than the
     /// mounted path above them. Each is given relative to `outer`, and absolute.
     fn volumes_in<'b>(&'b self, outer: &'b str) -> impl Iterator<Item = (&'b str, &'b String, &'b Mounted<'a>)> {
-        self.paths.iter().filter_map(move |(path, local)| {
+        let prefix = format!("{}/", outer.trim_end_matches('/'));
+        let below = self.paths.range(prefix.clone()..).take_while(move |(path, _)| path.starts_with(&prefix));
+        below.filter_map(move |(path, local)| {
             let relative = path::inside(outer, path).filter(|relative| !relative.is_empty())?;
             let volume = &local.place.as_ref()?.volume;
             let above = upwards(path).skip(1).find_map(|folder| self.paths.get(folder))?;
@@ -196,8 +198,9 @@ impl<'a> LocalFiles<'a> {
         let path = path::clean(&string(item, "source"));
         let target = path::clean(&string(item, "target"));
         self.add(input, &path, &target, item, service)?;
-        let own_targets: Vec<String> =
-            service.node.list("volumes").iter().map(|other| path::clean(&string(other, "target"))).collect();
+        let mounts = service.node.list("volumes");
+        let own_targets =
+            LazyCell::new(|| Vec::from_iter(mounts.iter().map(|other| path::clean(&string(other, "target")))));
         let is_below_this = |other: &&String| path::inside(&target, other).is_some_and(|relative| !relative.is_empty());
         for (relative, inner, _) in self.volumes_in(&path) {
             let inner_target = path::join(&target, relative);
