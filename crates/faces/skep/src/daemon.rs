@@ -124,7 +124,11 @@ enum End {
 }
 
 fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
+    // Only the pages in use take memory. Unoptimised, the plan of the longest chain of a Dockerfile's stages needs more
+    // than the usual 2 MiB.
+    const STACK_BYTES: usize = 8 << 20;
     let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.thread_stack_size(STACK_BYTES);
     builder.thread_name(name).worker_threads(threads).enable_all().build().context("cannot start the runtime")
 }
 
