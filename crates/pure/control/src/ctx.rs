@@ -1,11 +1,12 @@
 //! Input of a decision besides the View, and its result.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use skep_model::Timestamp;
 use skep_store::Change;
 
-use crate::faults::Fault;
+use crate::timers::Timers;
 
 /// Source of new ids: random in the product, a counter in tests.
 pub trait IdSource {
@@ -51,7 +52,25 @@ pub struct Ctx<'a> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Decision {
     pub changes: Vec<Change>,
-    pub wake_at: Option<Timestamp>,
+    pub timers: Timers,
     /// Empty unless the decision has met a bug.
     pub faults: BTreeSet<Fault>,
+}
+
+/// A bug that a decision has met.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// The decision about `subject` has panicked, and was left out.
+    Panic { subject: String },
+    /// The store has refused a change that was planned as valid.
+    Refused { subject: String, reason: String },
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Panic { subject } => write!(f, "it panicked on {subject}"),
+            Self::Refused { subject, reason } => write!(f, "its change of {subject} was refused: {reason}"),
+        }
+    }
 }

@@ -21,10 +21,16 @@ pub struct Dirty {
     pub(crate) services: BTreeSet<ServiceId>,
     /// Nodes, networks or the cluster changed: allocation and all waiting tasks are due.
     pub(crate) world: bool,
+    /// A task has ended, so something may get its address or its room.
+    pub(crate) freed: bool,
     /// A service changed, and with it perhaps the networks that the proxies need.
     pub(crate) routes: bool,
     /// A resource changed.
     pub(crate) resources: bool,
+    /// The record of a volume changed, or one of their timers is due.
+    pub(crate) volumes: bool,
+    /// Stacks whose timer is due.
+    pub(crate) stacks: BTreeSet<String>,
 }
 
 impl Dirty {
@@ -68,11 +74,7 @@ impl Dirty {
                 if let Some(task) = new.as_ref().or(old.as_ref()) {
                     self.services.insert(task.service_id.clone());
                 }
-                // Resources were freed, so a waiting task may fit.
-                let ended = new.as_ref().is_none_or(|t| t.status.state.is_terminal());
-                if ended {
-                    self.world = true;
-                }
+                self.freed |= new.as_ref().is_none_or(|task| task.status.state.is_terminal());
             }
             Object::Resource(..) if event.is_about::<AutomationRecord>() => self.services.extend(event.name().parse()),
             Object::Resource(..) if event.is_about::<WorkloadProgress>() => self.services.extend(event.name().parse()),
@@ -80,8 +82,7 @@ impl Dirty {
                 self.resources = true;
                 // A migration may begin only in one phase of a deploy.
                 self.everything |= changes_phase(old.as_deref(), new.as_deref());
-                // Tasks of any service may have waited for the volume's move.
-                self.everything |= event.is_about::<Volume>();
+                self.volumes |= event.is_about::<Volume>();
                 // The settings have the failover delay, and decide whether the labels of other tools count.
                 self.everything |= event.is_about::<Settings>();
                 // Routes decide which networks hosts join.

@@ -5,14 +5,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use skep_model::ServiceId;
 use skep_store::{Refused, View};
 
-use crate::ctx::Decision;
+use crate::ctx::{Decision, Fault};
+use crate::timers::Subject;
 
 /// Most parts that one decision is repeated without. With more, the bug is not that of single objects.
 const MAX_SKIPPED: usize = 32;
@@ -26,24 +26,6 @@ pub(crate) enum Part {
     Volumes,
     Service(ServiceId),
     Stack(String),
-}
-
-/// A bug that a decision has met.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// The decision about `subject` has panicked, and was left out.
-    Panic { subject: String },
-    /// The store has refused a change that was planned as valid.
-    Refused { subject: String, reason: String },
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Panic { subject } => write!(f, "it panicked on {subject}"),
-            Self::Refused { subject, reason } => write!(f, "its change of {subject} was refused: {reason}"),
-        }
-    }
 }
 
 /// The parts that a decision leaves out, the one that it works on, and its faults so far.
@@ -97,6 +79,16 @@ impl Isolation {
 
     pub(crate) fn take_faults(&self) -> BTreeSet<Fault> {
         self.faults.take()
+    }
+
+    /// What a timer of the present part has to mark.
+    pub(crate) fn timer_subject(&self) -> Subject {
+        match &*self.current.borrow() {
+            None | Some(Part::Step(_)) => Subject::Everything,
+            Some(Part::Volumes) => Subject::Volumes,
+            Some(Part::Service(id)) => Subject::Service(id.clone()),
+            Some(Part::Stack(name)) => Subject::Stack(name.clone()),
+        }
     }
 
     fn subject(&self, view: &View) -> String {

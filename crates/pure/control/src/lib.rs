@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   events --mark--> Dirty --+
-//!   View ------------------- tick --> Decision { changes, wake_at } --split--> batches --> the log
+//!   View ------------------- tick --> Decision { changes, timers } --split--> batches --> the log
 //!   Ctx { now, ids } --------+
 //! ```
 //!
@@ -23,6 +23,7 @@ mod only_writer;
 mod plan;
 mod reconcile_queue;
 mod tick;
+mod timers;
 mod writer;
 
 mod fit;
@@ -54,10 +55,10 @@ pub mod volumes;
 mod tests;
 
 pub use allocate::{AttachmentRequest, Unattachable, attach, detach};
-pub use ctx::{Ctx, Decision, IdSource, SeededIds};
+pub use ctx::{Ctx, Decision, Fault, IdSource, SeededIds};
 pub use dirty::Dirty;
 pub use explain::{explain, explain_tasks, probes};
-pub use faults::Fault;
 pub use plan::split;
 pub use tick::tick;
+pub use timers::Timers;
 pub use writer::{Input, Step, Writer, Written};

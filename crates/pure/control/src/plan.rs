@@ -12,7 +12,9 @@ use skep_model::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
 use skep_store::{Batch, Change, Refused, Store, View};
 
-use crate::faults::{Fault, Isolation, Part};
+use crate::ctx::Fault;
+use crate::faults::{Isolation, Part};
+use crate::timers::Timers;
 
 /// See [`Plan::reserve`].
 pub(crate) struct Place(usize);
@@ -27,7 +29,7 @@ pub(crate) struct Plan {
     put: BTreeMap<ResourceKey, usize>,
     now: Timestamp,
     steady_since: Timestamp,
-    wake_at: Option<Timestamp>,
+    timers: Timers,
     isolation: Rc<Isolation>,
 }
 
@@ -41,7 +43,7 @@ impl Plan {
             put: BTreeMap::new(),
             now,
             steady_since,
-            wake_at: None,
+            timers: Timers::default(),
             isolation: Rc::default(),
         }
     }
@@ -72,6 +74,11 @@ impl Plan {
         self.changes.len()
     }
 
+    /// The changes that were planned since [`Self::len`] returned `first`.
+    pub(crate) fn changes_from(&self, first: usize) -> impl Iterator<Item = &Change> {
+        self.changes[first..].iter().flatten()
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.now
     }
@@ -81,8 +88,9 @@ impl Plan {
         if moment > self.now { self.steady_since } else { moment.max(self.steady_since) }
     }
 
+    /// Has the leader decide about the present [`Part`] again at this time.
     pub(crate) fn wake(&mut self, at: Timestamp) {
-        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+        self.timers.set(self.isolation.timer_subject(), at);
     }
 
     /// Whether `at` has come. If not, the leader decides again then.
@@ -93,8 +101,8 @@ impl Plan {
         at <= self.now
     }
 
-    pub(crate) fn wake_at(&self) -> Option<Timestamp> {
-        self.wake_at
+    pub(crate) fn take_timers(&mut self) -> Timers {
+        std::mem::take(&mut self.timers)
     }
 
     /// Plans a change that must be valid. If it is refused, it is left out and becomes a [`Fault`] of the decision. A
@@ -103,6 +111,11 @@ impl Plan {
         if let Err(refused) = self.try_push(change) {
             self.isolation.note_refusal(self.view(), &refused);
         }
+    }
+
+    /// Plans the removal of an object that may still be in use, or may have been removed by this decision already.
+    pub(crate) fn remove_if_possible(&mut self, removal: Change) {
+        _ = self.try_push(removal);
     }
 
     /// Plans a change of the service's record of automation.

@@ -20,7 +20,7 @@ use crate::dispatch::Assigner;
 use crate::plan::split;
 use crate::volumes::record_report;
 use crate::volumes::tests::Disk;
-use crate::{Ctx, Dirty, SeededIds, membership, tick};
+use crate::{Ctx, Dirty, SeededIds, Timers, membership, tick};
 
 pub(crate) mod automation;
 pub(crate) mod away;
@@ -51,7 +51,7 @@ pub(crate) struct World {
     pub(crate) events: Option<Vec<skep_store::Event>>,
     /// Number of log entries so far.
     pub(crate) entries: u64,
-    pub(crate) wake_at: Option<Timestamp>,
+    pub(crate) timers: Timers,
     /// Replaces the leader before every step: everything is marked and nothing remembered.
     pub(crate) forgetful: bool,
     /// Images that cannot be pulled, and images whose containers exit at once, with their exit code.
@@ -86,7 +86,7 @@ impl World {
             dirty: Dirty::all(),
             events: None,
             entries: 0,
-            wake_at: None,
+            timers: Timers::default(),
             forgetful: false,
             missing: BTreeSet::new(),
             exits: BTreeMap::new(),
@@ -162,7 +162,9 @@ impl World {
         self.index += 1;
         // Encoded and decoded, as in the log.
         let batch = Batch::decode(&batch.encode().unwrap()).unwrap();
+        let format = self.view().format();
         let events = self.store.apply(self.index, 1, &batch)?;
+        self.dirty.everything |= self.view().format() != format;
         events.iter().for_each(|event| self.dirty.mark(event));
         self.events.iter_mut().for_each(|kept| kept.extend(events.iter().cloned()));
         self.entries += 1;
@@ -171,15 +173,12 @@ impl World {
 
     /// Runs the leader once. Returns whether it changed anything.
     pub(crate) fn lead(&mut self) -> bool {
+        self.timers.fire(self.now, &mut self.dirty);
         let dirty = if self.forgetful { Dirty::all() } else { self.dirty.take() };
         let before = self.store.view();
         let decision =
             tick(&before, &dirty, &mut Ctx { now: self.now, steady_since: self.steady_since, ids: &mut self.ids });
-        if dirty == Dirty::all() {
-            self.wake_at = decision.wake_at;
-        } else {
-            self.wake_at = [self.wake_at, decision.wake_at].into_iter().flatten().min();
-        }
+        self.timers.update(&decision.timers, &dirty);
         assert_eq!(decision.faults, BTreeSet::new());
         let changed = !decision.changes.is_empty();
         for batch in split(decision.changes, self.now, 1) {
@@ -254,7 +253,7 @@ impl World {
         for _ in 0..1000 {
             let led = self.lead();
             if !self.work() && !led {
-                return;
+                return self.assert_no_mark_was_missed();
             }
         }
         panic!("the world does not come to rest");
@@ -266,8 +265,6 @@ impl World {
         self.settle();
         while let Some(at) = self.next_wake().filter(|at| *at <= end) {
             self.now = self.now.max(at);
-            self.dirty.mark_all();
-            self.wake_at = None;
             self.settle();
         }
         self.now = end;
@@ -275,9 +272,15 @@ impl World {
         self.settle();
     }
 
+    /// The leader's periodic check would hide a missed mark, as a delay of some seconds.
+    fn assert_no_mark_was_missed(&self) {
+        let mut ctx = Ctx { now: self.now, steady_since: self.steady_since, ids: &mut self.ids.clone() };
+        assert_eq!(tick(self.view(), &Dirty::all(), &mut ctx).changes, [], "a mark was missed");
+    }
+
     fn next_wake(&self) -> Option<Timestamp> {
         let rests = self.hosts.values().filter(|h| h.up).filter_map(|h| h.worker.rest(on_a_host(self.now)));
-        rests.map(|rest| self.now.plus(rest)).chain(self.wake_at).min()
+        rests.map(|rest| self.now.plus(rest)).chain(self.timers.next()).min()
     }
 
     /// Checks what must hold at any time, whatever the test does.

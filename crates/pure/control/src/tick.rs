@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use skep_store::View;
+use skep_store::{Change, View};
 
 use crate::ctx::{Ctx, Decision};
 use crate::dirty::Dirty;
@@ -11,11 +11,11 @@ use crate::faults::{Isolation, Part};
 use crate::plan::Plan;
 use crate::{allocate, orchestrate, resources, schedule, stacks, volumes};
 
-/// Decides what is due. An empty decision means that nothing has to be done before `wake_at`, or before something is
-/// marked again.
+/// Decides what is due. An empty decision means that nothing has to be done before one of its timers is due, or
+/// before something is marked again.
 ///
 /// The caller proposes `changes` (see [`crate::split`]), marks what the resulting events concern, and calls again.
-/// When `wake_at` has passed, it calls with [`Dirty::all`].
+/// It keeps the [`Timers`](crate::Timers), and marks the subjects of those that are due.
 pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     decide(view, dirty, ctx, &Rc::default())
 }
@@ -30,15 +30,12 @@ fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolatio
     plan.part(Part::Step("the sign-outs"), |plan| resources::reconcile(plan, dirty));
     plan.part(Part::Step("the networks"), |plan| allocate::networks_and_nodes(plan, dirty));
     plan.part(Part::Step("the services' addresses"), |plan| allocate::services(plan, dirty));
-    plan.part(Part::Step("the published pods"), allocate::published_pods);
+    plan.part(Part::Step("the published pods"), |plan| allocate::published_pods(plan, dirty));
     plan.part(Part::Volumes, |plan| volumes::remember_data(plan, dirty));
     let planned = plan.len();
     plan.part(Part::Volumes, |plan| volumes::reconcile(plan, dirty, ctx.ids));
-    // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty.
-    let dirty = if plan.len() > planned { &Dirty::all() } else { dirty };
-    if dirty.everything {
-        plan.part(Part::Step("the nodes' constraints"), schedule::enforce_requirements);
-    }
+    let dirty = &after_volumes(&plan, planned, dirty);
+    plan.part(Part::Step("the nodes' constraints"), |plan| schedule::enforce_requirements(plan, dirty));
     orchestrate::reconcile(&mut plan, dirty, ctx.ids);
     plan.part(Part::Step("the moves of tasks"), |plan| schedule::move_tasks(plan, dirty, ctx.ids));
     plan.part(Part::Volumes, |plan| volumes::register(plan, dirty, ctx.ids));
@@ -49,8 +46,23 @@ fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolatio
     // made from it in the same decision.
     let mut deploys = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     stacks::reconcile(&mut deploys, dirty, ctx.ids);
-    let wake_at = plan.wake_at().into_iter().chain(deploys.wake_at()).min();
+    let mut timers = plan.take_timers();
+    timers.add(&deploys.take_timers());
     let mut changes = plan.conclude(placed);
     changes.extend(deploys.conclude(Vec::new()));
-    Decision { changes, wake_at, faults: isolation.take_faults() }
+    Decision { changes, timers, faults: isolation.take_faults() }
+}
+
+/// Returns the marks for the steps after the volumes, whose changes begin at `first`.
+fn after_volumes(plan: &Plan, first: usize, dirty: &Dirty) -> Dirty {
+    // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty. It can
+    // be of a service that has no volumes any more.
+    let stops_a_task = plan.changes_from(first).any(|change| matches!(change, Change::SetTaskDesired { .. }));
+    if dirty.everything || stops_a_task {
+        Dirty::all()
+    } else if dirty.volumes || plan.len() > first {
+        volumes::with_users(plan.view(), dirty)
+    } else {
+        dirty.clone()
+    }
 }

@@ -17,7 +17,7 @@ use skep_store::{Batch, Change, Event, Format, View};
 
 use crate::automation::Loads;
 use crate::ctx::Ctx;
-use crate::faults::Fault;
+use crate::ctx::Fault;
 use crate::large_swarm::is_large;
 use crate::plan::split;
 use crate::reconcile_queue::{PERIOD, ReconcileQueue};
@@ -29,9 +29,6 @@ use crate::volumes;
 const MANY_SERVICES: usize = 100;
 /// Longest time between two such checks in such a swarm while nothing changes.
 const LONGEST_PERIOD: Duration = Duration::from_mins(2);
-
-/// Shortest time between two decisions in a large swarm, where each reads all nodes.
-const LARGE_SWARM_PAUSE: Duration = Duration::from_millis(250);
 
 /// Input from sessions for the log. `T` identifies who waits for the changes of a new session.
 #[derive(Clone, Debug)]
@@ -84,15 +81,14 @@ pub struct Writer<T> {
     loads: Loads,
     /// True if a wait has run to its end since the last step.
     has_rested: bool,
-    /// True if the last step was a pause between two decisions.
-    is_pausing: bool,
     /// True if the last batch was part of a decision.
     wrote_decision: bool,
-    decided_at: Timestamp,
     /// Time of the last decision about everything.
     checked_at: Timestamp,
     /// Index of the view that it was made on.
     checked_index: u64,
+    /// State format of that view. A new one brings new rules, and no event tells of it.
+    checked_format: Format,
     queue: VecDeque<(Kind, Batch)>,
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
@@ -117,11 +113,10 @@ impl<T> Writer<T> {
             images: BTreeMap::new(),
             loads: Loads::default(),
             has_rested: false,
-            is_pausing: false,
             wrote_decision: false,
-            decided_at: Timestamp::ZERO,
             checked_at: Timestamp::ZERO,
             checked_index: 0,
+            checked_format: Format::default(),
             queue,
             in_flight: None,
             waiting,
@@ -146,7 +141,7 @@ impl<T> Writer<T> {
 
     /// Records that the time of a [`Step::Wait`] has passed.
     pub fn due(&mut self) {
-        self.has_rested = !self.is_pausing;
+        self.has_rested = true;
     }
 
     /// Returns the bugs that decisions have met since the last call.
@@ -174,25 +169,20 @@ impl<T> Writer<T> {
         self.reconcile.resolve(view);
         let is_overdue = ctx.now < self.checked_at || ctx.now.since(self.checked_at) >= LONGEST_PERIOD;
         // The reports of load end every wait early.
-        let is_due = std::mem::take(&mut self.has_rested)
-            || (self.loads.is_measuring() && ctx.now.since(self.checked_at) >= PERIOD);
+        let is_idle = std::mem::take(&mut self.has_rested) || self.loads.is_measuring();
+        let is_due = is_idle && ctx.now.since(self.checked_at) >= PERIOD;
         let is_large_and_unchanged =
             || view.index() == self.checked_index && view.services().nth(MANY_SERVICES).is_some();
-        if is_overdue || (is_due && !is_large_and_unchanged()) {
+        if is_overdue || view.format() != self.checked_format || (is_due && !is_large_and_unchanged()) {
             self.reconcile.mark_all();
-        }
-        let pause = self.decided_at..self.decided_at.plus(LARGE_SWARM_PAUSE);
-        self.is_pausing = is_large(view) && self.queue.is_empty() && pause.contains(&ctx.now);
-        if self.is_pausing {
-            return Some(Step::Wait(pause.end.since(ctx.now)));
         }
         if self.queue.is_empty()
             && let Some(dirty) = self.reconcile.take(ctx.now)
         {
-            self.decided_at = ctx.now;
             if dirty.everything {
                 self.checked_at = ctx.now;
                 self.checked_index = view.index();
+                self.checked_format = view.format();
             }
             let decision = tick_isolated(view, &dirty, ctx);
             // A decision about a part says nothing about the faults of the rest.
@@ -201,7 +191,7 @@ impl<T> Writer<T> {
             if decision.changes.is_empty() {
                 self.reconcile.accepted();
             }
-            self.reconcile.decided(&decision);
+            self.reconcile.decided(&decision, &dirty);
             let batches = split(decision.changes, ctx.now, self.term).into_iter();
             self.queue.extend(batches.map(|batch| (Kind::Decision, batch)));
         }
@@ -237,7 +227,7 @@ impl<T> Writer<T> {
 
     fn take_volume_reports(&mut self, view: &View) -> BTreeMap<NodeId, Box<HostVolumes>> {
         let new = std::mem::take(&mut self.volumes);
-        if view.format() < skep_store::Format::THIRD {
+        if view.format() < Format::THIRD {
             self.abridged.extend(new.clone());
             return new;
         }

@@ -205,7 +205,9 @@ impl<'a> Write<'a> {
 fn within_limits(name: &ObjectName, object: &Value) -> Result<Document, Status> {
     let document = documents::of(object);
     if document.json.0.len() > MAX_DOCUMENT_BYTES {
-        let text = format!("{name} is larger than {} KiB: move its data to a ConfigMap", MAX_DOCUMENT_BYTES >> 10);
+        let has_keys = matches!(object["kind"].as_str(), Some("ConfigMap" | "Secret"));
+        let way_out = if has_keys { "split it, since it has too many keys" } else { "move its data to a ConfigMap" };
+        let text = format!("{name} is larger than {} KiB: {way_out}", MAX_DOCUMENT_BYTES >> 10);
         return Err(Status::new(413, "RequestEntityTooLarge", text));
     }
     documents::parse(&document).ok_or_else(|| Status::bad_request(format!("{name} is nested too deeply")))?;

@@ -48,7 +48,7 @@ pub use format::{Format, Needs, Reader};
 pub use readers::Readers;
 pub use refused::Refused;
 pub use restart::{FailureRecord, RestartRecord, SlotKey};
-pub use view::{LookupError, View};
+pub use view::{LookupError, TasksVersion, View};
 
 /// The state machine. Cheap to clone. Readers use [`Store::view`].
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -69,6 +69,19 @@ pub struct View {
 /// Indexes hold the tasks themselves: looking each one up in a large table would be most of a decision.
 pub(crate) type Tasks = OrdMap<TaskId, Arc<Task>>;
 
+/// See [`View::tasks_version`].
+pub struct TasksVersion(Option<Tasks>);
+
+impl TasksVersion {
+    /// True only if the tasks are equal. Equal tasks that two stores have made separately do not count.
+    pub fn is_same(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(own), Some(other)) => own.ptr_eq(other),
+            (own, other) => own.is_none() && other.is_none(),
+        }
+    }
+}
+
 /// Blobs by id, and their ids by name.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Blobs<Id: Ord> {
@@ -282,6 +295,11 @@ impl View {
 
     pub fn tasks_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.by_node.get(id).into_iter().flat_map(Tasks::values)
+    }
+
+    /// Returns a value that tells cheaply whether another view has the same tasks on the node.
+    pub fn tasks_version(&self, node: &NodeId) -> TasksVersion {
+        TasksVersion(self.by_node.get(node).cloned())
     }
 
     pub fn tasks_of_slot(&self, service: &ServiceId, slot: &SlotKey) -> impl Iterator<Item = &Arc<Task>> {

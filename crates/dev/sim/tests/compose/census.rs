@@ -152,6 +152,27 @@ fn a_global_service_whose_task_has_failed_for_good_on_one_node_is_not_green() {
     assert_eq!(assert_agreement(&swarm), Census { running: 1, desired: 2, completed: 0 });
 }
 
+#[test]
+fn a_global_job_that_has_failed_on_one_node_is_failing() {
+    let mut swarm = Swarm::new(3);
+    swarm.failing_node = Some(node_id(2));
+    swarm.deploy("services: {web: {image: app, deploy: {mode: global-job, restart_policy: {condition: none}}}}");
+    let overview = listing(swarm.view(), None, &Metrics::default(), Listed::Nothing, swarm.now);
+    assert!(each(&overview.services).all(|(_, row)| row.failing), "{:?}", overview.services);
+    assert_eq!(Census::of(swarm.view(), &the_service(&swarm)), Census { running: 0, desired: 1, completed: 2 });
+}
+
+#[test]
+fn a_plan_has_every_task_of_a_slow_update_beside_a_quick_one() {
+    let compose = |image| {
+        let slow = json!({"image": image, "deploy": {"replicas": 3, "update_config": {"delay": "10s"}}});
+        json!({"services": {"api": slow, "web": {"image": image}}}).to_string()
+    };
+    let mut swarm = Swarm::new(2);
+    swarm.deploy(&compose("old"));
+    assert_eq!(Vec::from_iter(swarm.plan(&compose("new")).services.iter().map(|plan| plan.starts.len())), [3, 1]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 

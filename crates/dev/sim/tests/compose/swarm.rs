@@ -4,16 +4,22 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Reply, admit};
+use serde_json::Value;
+use skep_access::kubernetes::User;
+use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, Reply, admit};
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
-use skep_control::{Ctx, Dirty, IdSource, SeededIds, membership, tick};
+use skep_control::{Ctx, Decision, Dirty, IdSource, SeededIds, Timers, membership, tick};
+use skep_kube::json::Json;
+use skep_kube::verbs::{Request, Validation, Verb, decide};
+use skep_kubeapi::catalog;
 use skep_model::assignment::TaskReport;
 use skep_model::cluster::Cluster;
 use skep_model::images::{HostImages, ImageState};
 use skep_model::inventory::Inventory;
 use skep_model::node::{Availability, NodeDescription, Role};
 use skep_model::resource::Resource;
+use skep_model::settings::KUBERNETES_ENABLED;
 use skep_model::stack::plan::StackPlan;
 use skep_model::stack::{Outcome, Stack};
 use skep_model::task::{TaskState, TaskStatus};
@@ -24,11 +30,17 @@ use skep_store::{Batch, Change, Format, Store, View};
 
 pub(crate) const STACK: &str = "shop";
 
+#[derive(Clone)]
 pub(crate) struct Swarm {
     store: Store,
     ids: SeededIds,
     dirty: Dirty,
+    timers: Timers,
     pub(crate) now: Timestamp,
+    /// Every task fails on this node.
+    pub(crate) failing_node: Option<NodeId>,
+    /// Allocations in the decisions so far.
+    pub(crate) leaders_allocations: u64,
 }
 
 pub(crate) fn node_id(number: u8) -> NodeId {
@@ -43,7 +55,15 @@ impl Swarm {
     /// The nodes are `node1` and so on. The first is the manager.
     pub(crate) fn new(nodes: u8) -> Self {
         let now = Timestamp::from_secs(1_800_000_000);
-        let mut swarm = Self { store: Store::new(), ids: SeededIds(1), dirty: Dirty::all(), now };
+        let mut swarm = Self {
+            store: Store::new(),
+            ids: SeededIds(1),
+            dirty: Dirty::all(),
+            timers: Timers::default(),
+            now,
+            failing_node: None,
+            leaders_allocations: 0,
+        };
         let founding = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
         swarm.apply(&Batch::new(now, [founding, vec![Change::Migrate]].concat()).needing(Format::NEWEST));
         (1..=nodes).for_each(|number| swarm.join(number));
@@ -90,10 +110,40 @@ impl Swarm {
         let request = skep_translate::Request { options, ..Default::default() };
         let (_, translation) = skep_translate::collect(&files, &request).expect("the file is valid");
         let intent = Intent::Deploy(Box::new(Deployment::new(translation.wish, "root")));
+        self.write(&intent, is_plan)
+    }
+
+    pub(crate) fn enable_kubernetes(&mut self) {
+        let setting = (KUBERNETES_ENABLED.key.to_owned(), Some("true".to_owned()));
+        self.write(&Intent::UpdateSettings([setting].into()), false);
+        self.settle();
+    }
+
+    /// Changes the object of this kind and name in the namespace `default`, and lets the swarm act on it.
+    pub(crate) fn kubectl(&mut self, object: &Value, verb: Verb) {
+        let request = Request {
+            resource: catalog::by_kind(object["apiVersion"].text(), object["kind"].text()).expect("the kind is known"),
+            namespace: "default".to_owned(),
+            name: object.name().to_owned(),
+            subresource: String::new(),
+            verb,
+            manager: "user".to_owned(),
+            force: true,
+            validation: Validation::Strict,
+            user: User::Person { name: "user".to_owned(), role: skep_model::access::Role::Admin },
+            now: self.now,
+            random: self.ids.next_id(),
+        };
+        let outcome = decide(self.view(), &request).unwrap_or_else(|status| panic!("{status}"));
+        self.write(&outcome.intent.expect("the request changes something"), false);
+        self.settle();
+    }
+
+    fn write(&mut self, intent: &Intent, is_plan: bool) -> Reply {
         let mut facts = Facts { now: self.now, is_plan, proxy_ports: Some(Default::default()), ..Facts::default() };
         loop {
             facts.id = self.ids.next_id();
-            match admit(self.view(), &Caller::OWNER, &intent, &facts) {
+            match admit(self.view(), &Caller::OWNER, intent, &facts) {
                 Ok(admitted) => {
                     self.apply(&admitted.batch);
                     if !admitted.reply.is_partial {
@@ -106,6 +156,9 @@ impl Swarm {
                 Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
                     facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
                 }
+                Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
+                    facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
+                }
                 Err(denied) => panic!("{denied:?}"),
             }
         }
@@ -116,7 +169,7 @@ impl Swarm {
     }
 
     pub(crate) fn plan_until(&self, compose: &str, is_abandoned: &dyn Fn() -> bool) -> StackPlan {
-        let mut after = Self { store: self.store.clone(), ids: self.ids.clone(), dirty: Dirty::all(), now: self.now };
+        let mut after = self.clone();
         let data = after.submit(compose, true).data;
         skep_control::preview::preview(self.view(), after.view(), STACK, data, self.now, is_abandoned)
     }
@@ -125,13 +178,28 @@ impl Swarm {
     pub(crate) fn deploy(&mut self, compose: &str) -> Outcome {
         self.submit(compose, false);
         loop {
-            let wake_at = self.settle();
+            self.settle();
             let stack = self.view().get::<Stack>(STACK).expect("the stack exists");
             if let Some(ended) = stack.status.ended.get(&stack.spec.wanted) {
                 return ended.outcome.clone();
             }
-            self.now = wake_at.expect("a deploy under way has a deadline");
-            self.dirty.mark_all();
+            self.now = self.timers.next().expect("a deploy under way has a deadline");
+            self.timers.fire(self.now, &mut self.dirty);
+        }
+    }
+
+    /// Fails the task of a service with one replica, and lets time pass until the next one runs.
+    pub(crate) fn crash(&mut self, name: &str) {
+        let service = self.view().find_service(&format!("{STACK}_{name}")).expect("the service exists").id.clone();
+        let running = |view: &View| Some(view.tasks_of_service(&service).find(|task| view.is_up(task))?.id.clone());
+        let task_id = running(self.view()).expect("a task runs");
+        let status = TaskStatus { state: TaskState::Failed, at: self.now, ..TaskStatus::default() };
+        self.commit(vec![Change::SetTaskStatus(vec![TaskReport { task_id, status }])]);
+        self.settle();
+        while running(self.view()).is_none() {
+            self.now = self.timers.next().expect("the restart has a time");
+            self.timers.fire(self.now, &mut self.dirty);
+            self.settle();
         }
     }
 
@@ -145,18 +213,19 @@ impl Swarm {
         self.settle();
     }
 
-    /// Runs the leader and the hosts until none has anything to do at this instant. Returns the leader's next time.
-    pub(crate) fn settle(&mut self) -> Option<Timestamp> {
-        let mut wake_at = None;
+    /// Runs the leader and the hosts until none has anything to do at this instant.
+    pub(crate) fn settle(&mut self) {
         while !self.dirty.is_empty() {
             let mut ctx = Ctx { now: self.now, steady_since: Timestamp::ZERO, ids: &mut self.ids };
-            let decision = tick(self.store.read(), &self.dirty.take(), &mut ctx);
+            let dirty = self.dirty.take();
+            let mut decision = Decision::default();
+            self.leaders_allocations +=
+                allocation_counter::measure(|| decision = tick(self.store.read(), &dirty, &mut ctx)).count_total;
             assert_eq!(decision.faults, [].into());
-            wake_at = wake_at.into_iter().chain(decision.wake_at).min();
+            self.timers.update(&decision.timers, &dirty);
             self.commit(decision.changes);
             self.obey();
         }
-        wake_at
     }
 
     /// Every host that is up reports what its assignments ask for.
@@ -182,7 +251,8 @@ impl Swarm {
                 changes.push(view.put(Resource::new(name, volumes)));
             }
             let reports = Vec::from_iter(set.tasks.values().filter_map(|task| {
-                let state = task.desired_state.min(TaskState::Shutdown);
+                let is_failing = self.failing_node.as_ref() == Some(&node.id);
+                let state = if is_failing { TaskState::Failed } else { task.desired_state.min(TaskState::Shutdown) };
                 let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
                 let is_due = !task.status.state.is_terminal() && task.status.state < state;
                 is_due.then(|| TaskReport { task_id: task.id.clone(), status })

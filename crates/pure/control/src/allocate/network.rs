@@ -21,7 +21,7 @@ use crate::plan::Plan;
 use crate::routing::Routing;
 
 pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
-    if !(dirty.everything || dirty.world || dirty.routes) {
+    if !(dirty.everything || dirty.world || dirty.freed || dirty.routes) {
         return;
     }
     let mut pending: Vec<_> =

@@ -1,5 +1,6 @@
 //! Allocates a service's endpoint: its VIPs and published ports.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
@@ -15,7 +16,11 @@ use crate::plan::Plan;
 
 pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
     let all = dirty.everything || dirty.world;
-    let wanted = |s: &&Arc<Service>| all || dirty.services.contains(&s.id);
+    // The tasks of a service wait while it lacks an address.
+    let waiting = dirty.freed.then(|| BTreeSet::from_iter(plan.view().waiting_tasks().map(|task| &task.service_id)));
+    let wanted = |service: &&Arc<Service>| {
+        all || dirty.services.contains(&service.id) || waiting.as_ref().is_some_and(|ids| ids.contains(&service.id))
+    };
     let pending: Vec<ServiceId> =
         plan.view().services().filter(wanted).filter(|s| !is_settled(plan.view(), s)).map(|s| s.id.clone()).collect();
     for id in pending {

@@ -14,7 +14,7 @@ use skep_store::{Change, View};
 use super::autoscaler::{Advice, Autoscaler, Sample, Tasks};
 use super::meters::Meters;
 use crate::ctx::Ctx;
-use crate::faults::Fault;
+use crate::ctx::Fault;
 use crate::plan::Plan;
 use crate::stacks::is_rolling_out;
 

@@ -10,7 +10,7 @@ use skep_model::scheduling::NodeChoice;
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::VolumeClaim;
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
-use skep_store::{FailureRecord, View};
+use skep_store::{FailureRecord, TasksVersion, View};
 
 use super::relations::Relations;
 use super::requirements::{HostPort, Requirements, host_ports};
@@ -86,6 +86,43 @@ impl Load {
     }
 }
 
+/// What the stored tasks of one node add up to.
+struct Occupancy {
+    tasks: TasksVersion,
+    /// Without its tenants, which depend on other services.
+    load: Load,
+    /// The Kubernetes pods that others must be placed with regard to.
+    pods: Vec<Arc<Task>>,
+}
+
+impl Occupancy {
+    /// For all nodes, sorted by id. Only the nodes that differ from `earlier` are counted again.
+    fn of_all(view: &View, earlier: Option<&Vec<Arc<Self>>>) -> Vec<Arc<Self>> {
+        let unchanged = |node: &Arc<Node>| {
+            let kept = &earlier?[earlier?.binary_search_by(|kept| kept.load.node.id.cmp(&node.id)).ok()?];
+            (Arc::ptr_eq(&kept.load.node, node) && kept.tasks.is_same(&view.tasks_version(&node.id))).then_some(kept)
+        };
+        view.nodes().map(|node| unchanged(node).cloned().unwrap_or_else(|| Arc::new(Self::of(view, node)))).collect()
+    }
+
+    fn of(view: &View, node: &Arc<Node>) -> Self {
+        let (mut load, mut pods) = (Load::empty(node), Vec::new());
+        for task in view.tasks_of_node(&node.id).filter(|task| is_placed(task)) {
+            load.add(task);
+            let is_given_up = !task.is_wanted() && node.status.state == NodeState::Down;
+            if task.identity().is_some() && !task.status.state.is_terminal() && !is_given_up {
+                pods.push(task.clone());
+            }
+        }
+        Self { tasks: view.tasks_version(&node.id), load, pods }
+    }
+}
+
+/// A task that is not assigned yet counts once it is placed, even if its node is known.
+fn is_placed(task: &Task) -> bool {
+    task.status.state >= TaskState::Assigned
+}
+
 pub(crate) struct NodeLoads {
     /// Sorted by node id.
     loads: Vec<Load>,
@@ -110,28 +147,23 @@ pub(crate) struct ServicePlacement {
 impl NodeLoads {
     /// Collects the load of all nodes, to place tasks of `services`.
     pub(crate) fn new<'a>(view: &View, services: impl Iterator<Item = &'a ServiceId>) -> Self {
-        let mut own: BTreeMap<_, _> = services.map(|id| (id.clone(), Vec::new())).collect();
-        let relations = Relations::of(view);
+        let occupancies = view.revised(Occupancy::of_all);
+        let mut loads = Vec::from_iter(occupancies.iter().map(|occupancy| occupancy.load.clone()));
         let mut residents = Residents::default();
-        let loads = view.nodes().enumerate().map(|(position, node)| {
-            let mut load = Load::empty(node);
-            // Tasks that are not assigned yet count once they are placed.
-            for task in view.tasks_of_node(&node.id).filter(|t| t.status.state >= TaskState::Assigned) {
-                load.add(task);
-                let is_given_up = !task.is_wanted() && node.status.state == NodeState::Down;
-                if task.identity().is_some() && !task.status.state.is_terminal() && !is_given_up {
-                    residents.add(position, Resident::Stored(task.clone(), OnceLock::new()));
-                }
-                if task.is_live() && relations.get(&task.service_id).is_some() {
-                    load.tenants.push(task.service_id.clone());
-                }
-                if let Some(own) = own.get_mut(&task.service_id).filter(|_| task.is_live()) {
-                    own.push(position);
-                }
+        for (position, occupancy) in occupancies.iter().enumerate() {
+            for pod in &occupancy.pods {
+                residents.add(position, Resident::Stored(pod.clone(), OnceLock::new()));
             }
-            load
-        });
-        let loads: Vec<Load> = loads.collect();
+        }
+        let positions = |service: &ServiceId| -> Vec<usize> {
+            let placed = view.tasks_of_service(service).filter(|task| task.is_live() && is_placed(task));
+            let nodes = placed.filter_map(|task| task.node_id.as_ref());
+            nodes.filter_map(|id| occupancies.binary_search_by(|kept| kept.load.node.id.cmp(id)).ok()).collect()
+        };
+        for service in Relations::of(view).services() {
+            positions(service).into_iter().for_each(|node| loads[node].tenants.push(service.clone()));
+        }
+        let own = services.map(|service| (service.clone(), positions(service))).collect();
         Self {
             order: loads.iter().enumerate().map(|(node, load)| (load.total, node)).collect(),
             loads,
@@ -250,5 +282,26 @@ impl ServicePlacement {
                 self.failing[node] = true;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::World;
+
+    #[test]
+    fn only_the_node_whose_tasks_have_changed_is_counted_again() {
+        let mut world = World::new(3);
+        world.create("web", |spec| spec.mode = skep_model::service::Mode::Global);
+        world.settle();
+        let before = world.view().revised(Occupancy::of_all);
+        world.create("one-more", |_| {});
+        world.settle();
+        let after = world.view().revised(Occupancy::of_all);
+        let compared = before.iter().zip(after.iter()).map(|(old, new)| (Arc::ptr_eq(old, new), new.load.total));
+        let mut compared = Vec::from_iter(compared);
+        compared.sort_unstable();
+        assert_eq!(compared, [(false, 2), (true, 1), (true, 1)]);
     }
 }

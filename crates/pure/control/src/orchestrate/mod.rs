@@ -33,7 +33,7 @@ use skep_store::{Change, LookupError, NewTask, SlotKey, View};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::faults::Part;
-use crate::fit::Vacancies;
+use crate::fit::{Relations, Vacancies};
 use crate::plan::Plan;
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
@@ -42,7 +42,10 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         view.services().map(|s| s.id.clone()).chain(view.services_with_tasks().cloned()).collect()
     } else {
         let successors = dirty.services.iter().filter_map(|id| successor(plan.view(), id));
-        successors.chain(dirty.services.iter().cloned()).collect()
+        // A follower may wait on a node that is down until the service that it follows has a new one.
+        let relations = Relations::of(plan.view());
+        let followers = dirty.services.iter().filter_map(|id| relations.get(id)).flat_map(|it| &it.followers);
+        successors.chain(dirty.services.iter().chain(followers).cloned()).collect()
     };
     let mut vacancies = None;
     for id in keys {

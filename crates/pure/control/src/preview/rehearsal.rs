@@ -15,6 +15,7 @@ use crate::ctx::{Ctx, SeededIds};
 use crate::dirty::Dirty;
 use crate::stacks::{Step, progress, service_of};
 use crate::tick::tick;
+use crate::timers::Timers;
 
 /// Limit of the leader's decisions in one rehearsal. A rolling update takes about three for each task.
 const MAX_DECISIONS: usize = 2_000;
@@ -47,12 +48,15 @@ pub(super) fn run(
     rehearsal.obey();
     rehearsal.starts.clear();
     rehearsal.skip_fetching();
+    let mut timers = Timers::default();
     for _ in 0..MAX_DECISIONS {
         if is_abandoned() {
             break;
         }
         let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
-        let decision = tick(rehearsal.store.read(), &rehearsal.dirty.take(), &mut ctx);
+        let dirty = rehearsal.dirty.take();
+        let decision = tick(rehearsal.store.read(), &dirty, &mut ctx);
+        timers.update(&decision.timers, &dirty);
         let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
         for (plan, has_served) in plans.iter_mut().zip(&served) {
             let stays = matches!(plan.action, PlannedAction::Keep | PlannedAction::Update | PlannedAction::Replace);
@@ -64,9 +68,12 @@ pub(super) fn run(
         if moves::next_report(rehearsal.store.read()).is_some_and(|report| rehearsal.apply(vec![report])) {
             continue;
         }
-        match decision.wake_at.filter(|_| rehearsal.waits_only_for_time()) {
-            Some(at) => (rehearsal.now, rehearsal.dirty) = (at, Dirty::all()),
-            None => break,
+        match timers.next() {
+            Some(at) if rehearsal.waits_only_for_time() => {
+                rehearsal.now = at;
+                timers.fire(at, &mut rehearsal.dirty);
+            }
+            _ => break,
         }
     }
     for plan in plans {

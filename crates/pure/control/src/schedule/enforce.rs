@@ -5,26 +5,41 @@
 //! The tasks of a global service cannot move. Here only their reservations are checked; `orchestrate` removes them
 //! from nodes that no longer meet the constraints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::node::{Availability, NodeState};
 use skep_model::task::{Task, TaskState, TaskStatus};
-use skep_model::{ServiceId, TaskId};
+use skep_model::{NodeId, ServiceId, TaskId};
 use skep_store::{Change, View};
 
+use crate::dirty::Dirty;
 use crate::fit::{Load, Requirements};
 use crate::only_writer::OnlyWriter;
 use crate::plan::Plan;
 use crate::volumes::stays_for_its_move;
 
-/// Checks all active nodes. A drained one loses its tasks anyway, and a paused one keeps them.
-pub(crate) fn enforce_requirements(plan: &mut Plan) {
-    super::taints::enforce(plan);
+pub(crate) fn enforce_requirements(plan: &mut Plan, dirty: &Dirty) {
+    if dirty.everything {
+        super::taints::enforce(plan);
+        enforce_on(plan, |_| true);
+    } else if dirty.volumes {
+        // A task may have stayed against its constraints while its data was copied.
+        let view = plan.view().clone();
+        let tasks = dirty.services.iter().flat_map(|id| view.tasks_of_service(id));
+        let has_constraints = |task: &Task| task.spec.placement.as_ref().is_some_and(|it| !it.constraints.is_empty());
+        let constrained = tasks.filter(|task| task.is_live() && has_constraints(task));
+        let nodes = BTreeSet::from_iter(constrained.filter_map(|task| task.node_id.as_ref()));
+        enforce_on(plan, |node| nodes.contains(node));
+    }
+}
+
+/// Checks only active nodes. A drained one loses its tasks anyway, and a paused one keeps them.
+fn enforce_on(plan: &mut Plan, is_concerned: impl Fn(&NodeId) -> bool) {
     let mut known: BTreeMap<(ServiceId, u64), Option<Requirements>> = BTreeMap::new();
     let mut violations: Vec<TaskId> = Vec::new();
     let view = plan.view();
-    let watched = |state| state != NodeState::Down;
-    for node in view.nodes().filter(|n| n.spec.availability == Availability::Active && watched(n.status.state)) {
+    let active = view.nodes().filter(|node| node.spec.availability == Availability::Active);
+    for node in active.filter(|node| node.status.state != NodeState::Down && is_concerned(&node.id)) {
         let mut load = Load::empty(node);
         let mut tasks: Vec<_> =
             view.tasks_of_node(&node.id).filter(|t| t.is_live() && t.status.state >= TaskState::Assigned).collect();

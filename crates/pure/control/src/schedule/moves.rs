@@ -43,7 +43,8 @@ pub(crate) fn move_tasks(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource)
         }
     }
     let relations = Relations::of(&view);
-    let may_have_work = dirty.everything || dirty.world || dirty.services.iter().any(|id| relations.get(id).is_some());
+    let may_have_work =
+        dirty.everything || dirty.world || dirty.freed || dirty.services.iter().any(|id| relations.get(id).is_some());
     if !may_have_work || moving.len() >= MAX_MOVES {
         return;
     }

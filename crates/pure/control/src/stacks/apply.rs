@@ -42,7 +42,7 @@ pub(super) fn step(
             due.push(&entry.spec);
             continue;
         };
-        if begun.is_some() && !dirty.has_service(&service.id) {
+        if begun.is_some() && !dirty.has_service(&service.id) && !dirty.stacks.contains(stack) {
             continue;
         }
         let (since, health) = (begun.unwrap_or(now), Health::of(view, service));

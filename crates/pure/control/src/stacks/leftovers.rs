@@ -42,13 +42,13 @@ fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
     // The store refuses to remove what another service uses. A secret with a label of skep's is the proxy's.
     let is_removable = |labels: &Labels| is_own(labels) && !labels.keys().any(|key| key.starts_with("skep."));
     for network in view.networks().filter(|network| is_own(&network.spec.labels)) {
-        plan.push(Change::RemoveNetwork { network_id: network.id.clone() });
+        plan.remove_if_possible(Change::RemoveNetwork { network_id: network.id.clone() });
     }
     for secret in view.secrets().filter(|secret| is_removable(&secret.labels)) {
-        plan.push(Change::RemoveSecret { secret_id: secret.id.clone() });
+        plan.remove_if_possible(Change::RemoveSecret { secret_id: secret.id.clone() });
     }
     for config in view.configs().filter(|config| is_own(&config.labels)) {
-        plan.push(Change::RemoveConfig { config_id: config.id.clone() });
+        plan.remove_if_possible(Change::RemoveConfig { config_id: config.id.clone() });
     }
     forget(plan, view, stack);
 }
@@ -61,7 +61,7 @@ fn remove_networks(plan: &mut Plan, stack: &Stored<'_, Stack>, revisions: &[&Rev
     let named = revisions.iter().flat_map(|revision| revision.content.networks.keys());
     for id in named.filter(|id| !good.content.networks.contains_key(id)) {
         if plan.view().network(id).is_some() {
-            plan.push(Change::RemoveNetwork { network_id: id.clone() });
+            plan.remove_if_possible(Change::RemoveNetwork { network_id: id.clone() });
         }
     }
 }

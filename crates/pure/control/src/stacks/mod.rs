@@ -47,7 +47,7 @@ enum Next {
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
-    let may_have_leftovers = dirty.everything || dirty.resources || dirty.world;
+    let may_have_leftovers = dirty.everything || dirty.resources || dirty.world || dirty.freed;
     for stack in view.all::<Stack>() {
         let part = || Part::Stack(stack.name.to_owned());
         if stack.spec.is_busy(stack.status) {

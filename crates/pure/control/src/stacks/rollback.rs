@@ -189,7 +189,7 @@ impl<'a> Rollback<'a> {
             {
                 self.is_done = false;
                 if self.plan.has_come(self.rollout.since.plus(LOGS_KEPT)) {
-                    self.plan.push(Change::RemoveService { service_id: service.id.clone() });
+                    self.plan.remove_if_possible(Change::RemoveService { service_id: service.id.clone() });
                 }
             }
         }

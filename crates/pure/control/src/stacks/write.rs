@@ -67,7 +67,7 @@ fn clear_the_way(
         if !published(&service.spec).is_disjoint(&ports) || !written(&service.spec.task).is_disjoint(&data) {
             is_clear = false;
             if !is_migrating(view, service) {
-                plan.push(Change::RemoveService { service_id: service.id.clone() });
+                plan.remove_if_possible(Change::RemoveService { service_id: service.id.clone() });
             }
         }
     }

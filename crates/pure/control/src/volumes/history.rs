@@ -33,9 +33,11 @@ pub(crate) fn remember_data(plan: &mut Plan, dirty: &Dirty) {
     }
     if dirty.everything {
         view.services().for_each(|service| remember(plan, &view, service));
-        forget_removed(plan, &view);
     } else {
         dirty.services.iter().filter_map(|id| view.service(id)).for_each(|service| remember(plan, &view, service));
+    }
+    if dirty.everything || dirty.volumes {
+        forget_removed(plan, &view);
     }
 }
 

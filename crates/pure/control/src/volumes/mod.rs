@@ -65,6 +65,7 @@ pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
+use crate::fit::Relations;
 use crate::plan::Plan;
 
 /// Limit of a host's encoded report. It fits into a log entry with room to spare.
@@ -97,8 +98,18 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
 
 fn is_due(view: &View, dirty: &Dirty) -> bool {
     let mut marked = dirty.services.iter().filter_map(|id| view.service(id));
-    let is_marked = dirty.everything || dirty.resources || dirty.routes || marked.any(|s| has_had_volumes(s));
+    let is_marked =
+        dirty.everything || dirty.volumes || dirty.resources || dirty.routes || marked.any(|s| has_had_volumes(s));
     is_marked && view.is_converted()
+}
+
+/// Returns the marks after a change of volumes. It concerns the services that have volumes, and those that are placed
+/// with regard to others.
+pub(crate) fn with_users(view: &View, dirty: &Dirty) -> Dirty {
+    let mut dirty = Dirty { volumes: true, ..dirty.clone() };
+    let users = view.services().filter(|service| has_had_volumes(service)).map(|service| &service.id);
+    dirty.services.extend(users.chain(Relations::of(view).services()).cloned());
+    dirty
 }
 
 /// Whether the service's present or previous template may have volumes with a home.

@@ -63,7 +63,9 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     ("AssignmentSet.homes", Format(3)),
     // An older host skips these, and the leader does not wait for its answer.
     ("AssignmentKeys.searches", Format::THIRD),
+    ("AssignmentKeys.settings", Format::THIRD),
     ("AssignmentSet.searches", Format::THIRD),
+    ("AssignmentSet.settings", Format::THIRD),
     // A swarm with an older host has no stacks, and so no orders about their images.
     ("AssignmentKeys.images", Format(2)),
     ("AssignmentSet.images", Format(2)),

@@ -1,16 +1,13 @@
-//! Tries the limits of a stack at their values: ten times the input may cost at most fifteen times as much.
-//!
-//! The work is counted in allocations, which no clock and no busy machine changes. A loop that allocates nothing is not
-//! seen here; `cargo xtask bench` has the times.
+//! The limits of a stack, in its plan and its deploy.
 
 use std::cell::Cell;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use skep_model::stack::Outcome;
 
+use super::{MAX_GROWTH, growth_of, named};
 use crate::swarm::Swarm;
 
-const MAX_GROWTH: f64 = 15.0;
 const MAX_SERVICES: usize = 500;
 /// The most that a host reports.
 const MAX_VOLUMES: usize = skep_model::volume::MAX_REPORTED;
@@ -30,11 +27,11 @@ fn deploy(swarm: &mut Swarm, compose: &str) {
 
 /// Returns how many times the work grows from a tenth of the limit to the limit.
 fn growth(work: fn(&mut Swarm, &str), limit: usize, compose: Compose) -> f64 {
-    let [small, large] = [limit / 10, limit].map(|size| {
-        let (mut swarm, compose) = (Swarm::new(3), with_room(compose(size)));
-        allocation_counter::measure(|| work(&mut swarm, &compose)).count_total as f64
-    });
-    large / small
+    growth_of(
+        limit,
+        |size| (Swarm::new(3), with_room(compose(size))),
+        |(mut swarm, compose)| work(&mut swarm, &compose),
+    )
 }
 
 #[track_caller]
@@ -45,12 +42,8 @@ fn assert_plan_and_deploy_grow_at_most(bar: f64, limit: usize, compose: Compose)
 
 /// Gives the default network addresses for thousands of tasks.
 fn with_room(mut compose: Value) -> String {
-    compose["networks"] = json!({"default": {"ipam": {"config": [{"subnet": "10.64.0.0/16"}]}}});
+    compose["networks"]["default"] = json!({"ipam": {"config": [{"subnet": "10.64.0.0/16"}]}});
     compose.to_string()
-}
-
-fn named(prefix: &str, count: usize, value: impl Fn(usize) -> Value) -> Map<String, Value> {
-    (0..count).map(|number| (format!("{prefix}{number}"), value(number))).collect()
 }
 
 fn chain(count: usize) -> Value {
@@ -110,10 +103,45 @@ fn replicas() {
 /// A log entry takes 200 of them, and the whole deploy is checked again before each entry. So the bar is wider.
 #[test]
 fn configs_of_one_service() {
-    assert_plan_and_deploy_grow_at_most(25.0, MAX_CONFIGS, |count| {
+    assert_plan_and_deploy_grow_at_most(2.0 * MAX_GROWTH, MAX_CONFIGS, |count| {
         let configs = named("c", count, |number| json!({"content": number.to_string()}));
         json!({"services": {"web": {"image": "app", "configs": Vec::from_iter(configs.keys())}}, "configs": configs})
     });
+}
+
+/// So many nearly fill a revision.
+#[test]
+fn networks_of_services() {
+    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, 250, |count| {
+        let service = |number: usize| json!({"image": "app", "networks": ["default", format!("n{number}")]});
+        json!({"services": named("s", count, service), "networks": named("n", count, |_| json!({}))})
+    });
+}
+
+#[test]
+fn routes_of_services() {
+    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, MAX_SERVICES, |count| {
+        let labels = |number: usize| json!({"skep.http": format!("s{number}.test"), "skep.http.port": "80"});
+        json!({"services": named("s", count, |number| json!({"image": "app", "deploy": {"labels": labels(number)}}))})
+    });
+}
+
+#[test]
+fn published_ports_of_one_service() {
+    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, 2000, |count| {
+        let ports = Vec::from_iter((10_000..10_000 + count).map(|port| format!("{port}:{port}")));
+        json!({"services": {"web": {"image": "app", "ports": ports}}})
+    });
+}
+
+/// With the Compose file, they nearly fill a revision.
+#[test]
+fn variables_of_one_service() {
+    assert_plan_and_deploy_grow_at_most(
+        MAX_GROWTH,
+        20_000,
+        |count| json!({"services": {"web": {"image": "app", "environment": named("V", count, |_| json!("1"))}}}),
+    );
 }
 
 #[test]
@@ -123,4 +151,27 @@ fn a_plan_ends_when_nobody_waits_for_it() {
     let plan = Swarm::new(1).plan_until(&with_room(chain(20)), &is_abandoned);
     assert_eq!(decisions.get(), 4);
     assert!(plan.services.last().is_some_and(|service| service.starts.is_empty()));
+}
+
+/// Returns how many times the work of `change` grows, from 50 to 500 other services with four tasks each.
+fn growth_with_the_swarm(own: &Value, change: fn(&mut Swarm)) -> f64 {
+    let [small, large] = [MAX_SERVICES / 10, MAX_SERVICES - 1].map(|count| {
+        let mut services = named("s", count, |_| json!({"image": "app", "deploy": {"replicas": 4}}));
+        services.insert("own".to_owned(), own.clone());
+        let mut swarm = Swarm::new(3);
+        deploy(&mut swarm, &with_room(json!({"services": services, "volumes": {"data": {}}})));
+        swarm.rest();
+        swarm.leaders_allocations = 0;
+        change(&mut swarm);
+        swarm.leaders_allocations as f64
+    });
+    large / small
+}
+
+#[test]
+fn a_restart_after_its_delay_costs_by_the_service_and_not_by_the_swarm() {
+    for volumes in [json!([]), json!(["data:/data"])] {
+        let growth = growth_with_the_swarm(&json!({"image": "app", "volumes": volumes}), |swarm| swarm.crash("own"));
+        assert!(growth <= 2.0, "{volumes}: {growth:.1}");
+    }
 }
