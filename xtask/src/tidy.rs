@@ -151,6 +151,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-engine",
             "skep-builder",
             "skep-os",
+            "skep-control",
             "skep-store",
             "skep-model",
         ],

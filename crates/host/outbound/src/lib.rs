@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod git;
 mod proxies;
 pub mod retry;
 mod settings;
@@ -17,8 +18,9 @@ use std::time::Duration;
 
 use reqwest::{ClientBuilder, Proxy, Url};
 
+pub use self::git::git_environment;
 pub use self::proxies::Proxies;
-pub use self::settings::{environment, git_environment, set_proxies, set_trusted_ca, trusted_ca};
+pub use self::settings::{environment, set_proxies, set_trusted_ca, trusted_ca};
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection whose peer acknowledges nothing for this time counts as broken.

@@ -10,7 +10,6 @@ use skep_store::View;
 
 use crate::health;
 use crate::metrics::Metrics;
-pub use skep_control::census::Census;
 
 use crate::services::{image, is_down, node_of, service_rows, word};
 pub use crate::services::{mode_word, shown_status, task_name};

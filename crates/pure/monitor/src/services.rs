@@ -159,7 +159,8 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
     let fine = (fine + excused.len()) as u64;
     let is_short = match service.spec.mode {
         Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,
-        _ => fine < counts.desired.max(1),
+        Mode::GlobalJob => fine < (counts.completed + counts.desired).max(1),
+        Mode::Replicated { .. } | Mode::Global => fine < counts.desired.max(1),
     };
     let has_given_up = is_short && failed().next().is_some();
     let keeps_restarting = |failures: &Failures| failures.count >= 2 && now.since(failures.last_at) < RECENT;

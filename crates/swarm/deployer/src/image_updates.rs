@@ -123,8 +123,9 @@ impl Registries<'_> {
         let mut tag = running.tag_or_latest().ok_or("the image has no tag")?.to_owned();
         let mut name = Reference { tag: None, digest: None, ..running.clone() };
         if let Some(policy) = view.policy::<ImageUpdates>(&service.spec).filter(|policy| policy.tags.is_some()) {
-            let offered =
-                ask(&mut self.tags, service, &name, TAGS_TIMEOUT, images.tags_in_registry(&name, auth())).await?;
+            let present = Reference { tag: Some(tag.clone()), ..name.clone() };
+            let newer = images.newer_tags_in_registry(&present, auth());
+            let offered = ask(&mut self.tags, service, &present, TAGS_TIMEOUT, newer).await?;
             tag = policy.choose_tag(&tag, &offered).to_owned();
         }
         name.tag = Some(tag);

@@ -12,6 +12,7 @@
 
 mod clock;
 mod config;
+mod denial;
 mod events;
 mod failed_call;
 mod info;
@@ -38,6 +39,7 @@ mod trusted_ca;
 mod backups;
 mod disk;
 mod disk_report;
+mod image_retry;
 mod images;
 mod sandboxes;
 mod sharing;
@@ -55,8 +57,9 @@ pub use backup::BackupKey;
 pub use config::{
     DEFAULT_DATA_PATH_PORT, DEFAULT_LISTEN_PORT, InitRequest, JoinRequest, NodeConfig, RestoreRequest, Timing,
 };
+pub use denial::node_error;
 pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, SwarmEvent};
-pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, node_error, registry_auth};
+pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
 pub use loops::{LeaderLoop, LoopHandle, LoopSpec, Loops, MakeLoop};

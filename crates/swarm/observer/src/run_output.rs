@@ -47,7 +47,8 @@ impl LeaderLoop for RunOutput {
             handle.isolate(move || format!("service {name}"), copy(&self.node, service, task, is_last_try)).boxed()
         }));
         let outcomes: Vec<_> = stream::iter(copies).buffer_unordered(PARALLEL_LOGS).collect().await;
-        outcomes.into_iter().flatten().collect::<Result<(), _>>().map(|()| None)
+        let due = outcomes.into_iter().flatten().collect::<Result<Vec<_>, _>>()?;
+        Ok(due.into_iter().flatten().min())
     }
 }
 
@@ -63,12 +64,18 @@ fn without_output(view: &View) -> Vec<(Arc<Service>, TaskId)> {
     lacking.collect()
 }
 
-async fn copy(node: &Node, service: Arc<Service>, task: TaskId, is_last_try: bool) -> Result<(), NodeError> {
+/// Returns the time of the next try, if the node has not answered.
+async fn copy(
+    node: &Node,
+    service: Arc<Service>,
+    task: TaskId,
+    is_last_try: bool,
+) -> Result<Option<Timestamp>, NodeError> {
     let output = match timeout(LOG_TIMEOUT, read(node, &task)).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) => format!("(skep could not read the output: {:.300})\n", error.to_string()),
         Err(_) if is_last_try => "(skep could not read the output: its node did not answer)\n".to_owned(),
-        Err(_) => return Err(NodeError::Unreachable(format!("the node of task {task} did not send its output"))),
+        Err(_) => return Ok(Some(skep_os::clock::now())),
     };
     let view = node.view()?;
     let change = view.edit_automation(&service, |record| {
@@ -77,7 +84,7 @@ async fn copy(node: &Node, service: Arc<Service>, task: TaskId, is_last_try: boo
             run.output = Some(output);
         }
     });
-    node.write_status(change).await
+    node.write_status(change).await.map(|()| None)
 }
 
 async fn read(node: &Node, task: &TaskId) -> Result<String, NodeError> {

@@ -1,8 +1,8 @@
 //! The metrics of services. Every manager reports all of them.
 
+use skep_control::census::Census;
 use skep_model::STACK_LABEL;
 use skep_model::service::{Service, UpdateState};
-use skep_monitor::overview::Census;
 use skep_store::View;
 
 use super::Page;

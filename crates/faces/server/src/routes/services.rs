@@ -9,12 +9,13 @@ use skep_access::{Intent, RegistryAuthFrom, Reply};
 use skep_api::ApiVersion;
 use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
+use skep_control::census::Census;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::service as model;
 use skep_model::service::ResolutionMode;
-use skep_monitor::overview::{Census, mode_word};
+use skep_monitor::overview::mode_word;
 use skep_store::View;
 
 use super::swarm::object_version;

@@ -103,8 +103,8 @@ async fn a_version_is_found_behind_two_hundred_thousand_other_tags() {
         let link = format!("link: </v2/app/tags/list?n=1000&page={}>; rel=\"next\"\r\n", number + 1);
         response("200 OK", &link, &json!({ "tags": tags }).to_string())
     });
-    let (fixture, name) = (Fixture::new().await, format!("{address}/app").parse().unwrap());
-    assert_eq!(fixture.store.tags_in_registry(&name, None).await.unwrap(), ["1.5.0"]);
+    let (fixture, name) = (Fixture::new().await, format!("{address}/app:1.4.0").parse().unwrap());
+    assert_eq!(fixture.store.newer_tags_in_registry(&name, None).await.unwrap(), ["1.5.0"]);
 }
 
 #[tokio::test]

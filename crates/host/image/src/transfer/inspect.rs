@@ -1,6 +1,6 @@
 //! Inspection of images in a registry without downloading them, and checks of credentials.
 
-use skep_model::automation::images::is_version;
+use skep_model::automation::images::is_newer_version;
 use skep_model::reference::Reference;
 
 use crate::boxed;
@@ -58,10 +58,11 @@ impl ImageStore {
         Ok(Some(top.digest))
     }
 
-    /// Returns the tags of a repository that are versions, such as `v1.4.2-alpine`.
+    /// Returns the tags of a repository that are higher versions than the tag of `name`.
     #[boxed]
-    pub async fn tags_in_registry(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<Vec<String>> {
-        Session::find_tags(&self.inner.registries.settings(), name, auth.as_ref(), is_version).await
+    pub async fn newer_tags_in_registry(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<Vec<String>> {
+        let is_newer = |tag: &str| is_newer_version(name.tag_or_latest().unwrap_or_default(), tag);
+        Session::find_tags(&self.inner.registries.settings(), name, auth.as_ref(), &is_newer).await
     }
 
     /// Returns the architecture and digest of each manifest for Linux. Without an index, the architecture is empty.

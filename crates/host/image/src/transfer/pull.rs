@@ -146,7 +146,7 @@ impl ImageStore {
     pub async fn pull_all(&self, repository: &str, options: PullOptions, progress: ProgressSender) -> Result<()> {
         let reference = parse_reference(repository)?;
         let settings = self.inner.registries.settings();
-        for tag in Session::find_tags(&settings, &reference, options.auth.as_ref(), |_| true).await? {
+        for tag in Session::find_tags(&settings, &reference, options.auth.as_ref(), &|_| true).await? {
             self.pull(&format!("{repository}:{tag}"), options.clone(), progress.clone()).await?;
         }
         Ok(())

@@ -68,7 +68,12 @@ fn publish(spec: &mut ServiceSpec, published_port: u16) {
 #[track_caller]
 pub(super) fn refusal(result: Result<Admitted, Denied>) -> String {
     match result {
-        Err(Denied::BadRequest(text) | Denied::Invalid(text) | Denied::Store(Refused::NameConflict(text))) => text,
+        Err(
+            Denied::BadRequest(text)
+            | Denied::MissingImage(text)
+            | Denied::Invalid(text)
+            | Denied::Store(Refused::NameConflict(text)),
+        ) => text,
         Err(other) => panic!("refused for another reason: {other:?}"),
         Ok(_) => panic!("admitted"),
     }

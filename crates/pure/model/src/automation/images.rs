@@ -42,9 +42,10 @@ impl Policy for ImageUpdates {
     }
 }
 
-/// Whether a range of versions could choose this tag.
-pub fn is_version(tag: &str) -> bool {
-    VersionTag::parse(tag).is_some()
+/// Whether `tag` is a higher version than `present`, and is written like it.
+pub fn is_newer_version(present: &str, tag: &str) -> bool {
+    let both = VersionTag::parse(present).zip(VersionTag::parse(tag));
+    both.is_some_and(|(present, tag)| tag.shape == present.shape && tag.version > present.version)
 }
 
 /// A tag such as `v1.4.2-alpine`.
@@ -69,9 +70,9 @@ impl<'a> VersionTag<'a> {
 impl ImageUpdates {
     /// Chooses the highest tag in the range that is written like the present one, and never a lower one.
     pub fn choose_tag<'a>(&self, present: &'a str, offered: &'a [String]) -> &'a str {
-        let (Some(range), Some(own)) = (&self.tags, VersionTag::parse(present)) else { return present };
-        let parsed = offered.iter().filter_map(|tag| Some((VersionTag::parse(tag)?, tag)));
-        let higher = parsed.filter(|(tag, _)| tag.shape == own.shape && tag.version > own.version);
+        let Some(range) = &self.tags else { return present };
+        let higher = offered.iter().filter(|tag| is_newer_version(present, tag));
+        let higher = higher.filter_map(|tag| Some((VersionTag::parse(tag)?, tag)));
         let allowed = higher.filter(|(tag, _)| range.matches(&tag.version));
         allowed.map(|(tag, text)| (tag.version, text)).max().map_or(present, |(_, text)| text)
     }

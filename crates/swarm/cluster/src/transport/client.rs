@@ -126,8 +126,8 @@ impl Connection {
 
     /// Whether the port takes a connection in time. The kernel of a busy host does so at once, while a dead host and a
     /// firewall do not.
-    #[skep_boxed::boxed]
-    pub async fn is_port_open(&self, limit: std::time::Duration) -> bool {
+    #[boxed]
+    pub async fn is_port_open(&self, limit: Duration) -> bool {
         matches!(tokio::time::timeout(limit, self.network.connect(&self.address)).await, Ok(Ok(_)))
     }
 

@@ -111,7 +111,8 @@ impl EngineExecutor {
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
     /// written, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
-        crate::sharing::patiently(crate::sharing::PULL_PATIENCE, || self.try_to_get_image(request).boxed()).await
+        crate::image_retry::patiently(crate::image_retry::PULL_PATIENCE, || self.try_to_get_image(request).boxed())
+            .await
     }
 
     async fn try_to_get_image(&self, request: &PullRequest) -> Result<(), ImageError> {

@@ -16,6 +16,7 @@ use super::Node;
 use super::images::registry_auth;
 use crate::boxed;
 use crate::clock::now;
+use crate::denial::node_error;
 use crate::manager::Manager;
 
 /// Time for the nodes to resolve an image, after that of its registry.
@@ -199,21 +200,4 @@ fn added_problems(view: &View, settings: Labels) -> Vec<String> {
     let known = &present.config(view).problems;
     let problems = Routing::with_settings(view, settings).compile(view).problems;
     problems.difference(known).filter(|problem| problem.owner.is_empty()).map(|problem| problem.text.clone()).collect()
-}
-
-/// Converts a refusal to the error that has its text and status.
-pub fn node_error(denied: Denied) -> NodeError {
-    match denied {
-        Denied::Forbidden(text) => NodeError::Forbidden(text),
-        Denied::Lookup(error) => error.into(),
-        Denied::Invalid(text) => NodeError::Invalid(text),
-        Denied::MissingImage(text) => NodeError::MissingImage(text),
-        Denied::BadRequest(text) => NodeError::BadRequest(text),
-        Denied::Rpc { code, text, kind } => NodeError::Refused { code, text, kind },
-        Denied::Store(refused) => NodeError::Store(refused),
-        Denied::NotImplemented(what) => NodeError::NotImplemented(what),
-        Denied::Internal(text) => NodeError::Internal(text),
-        Denied::NoSwarm => NodeError::NoSwarm,
-        Denied::Lacks(_) => NodeError::Internal("a write was decided without all its facts".into()),
-    }
 }

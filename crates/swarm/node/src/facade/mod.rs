@@ -39,7 +39,6 @@ use skep_net::Net;
 use skep_os::locked;
 use skep_store::View;
 
-pub use door::node_error;
 pub use images::registry_auth;
 pub use info::Managers;
 pub use logs::LogStream;

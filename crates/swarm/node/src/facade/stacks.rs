@@ -17,10 +17,11 @@ use skep_model::stack::wish::{ArchiveWish, StackWish};
 use skep_store::{Batch, Format, Store};
 use tokio_util::sync::CancellationToken;
 
-use super::{Node, node_error, registry_auth};
+use super::{Node, registry_auth};
 use crate::boxed;
 use crate::clock::now;
-use crate::sharing::patiently;
+use crate::denial::node_error;
+use crate::image_retry::patiently;
 
 /// Time limit for looking up one image. A deploy is refused after it, so it is longer than that of a single service.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);

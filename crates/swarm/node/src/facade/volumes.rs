@@ -4,7 +4,7 @@ use skep_cluster::Result;
 use skep_store::View;
 
 use super::Node;
-use super::door::node_error;
+use crate::denial::node_error;
 
 impl Node {
     /// Returns the view, or an error that names the hosts to upgrade if the swarm records no homes yet.

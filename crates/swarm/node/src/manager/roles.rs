@@ -228,7 +228,10 @@ impl LeaderLoop for Roles {
         while let Some(step) = self.roster.steps().into_iter().find(|step| !tried.contains(step)) {
             if let Err(error) = self.roster.perform(self.term, step.clone()).await {
                 tracing::warn!(?step, %error, "cannot change the managers yet");
-                failure = Some(super::internal(error));
+                // A demotion may wait for as long as another manager is away.
+                if !matches!(error, RoleError::LosesQuorum) {
+                    failure = Some(super::internal(error));
+                }
             }
             tried.push(step);
         }

@@ -96,7 +96,7 @@ impl WriterTask {
         };
         let lines = match skep_access::guard_rollbacks(&self.consensus.view(), &mut batch) {
             Ok(lines) => lines,
-            Err(denied) => return refused(&crate::node_error(denied)),
+            Err(denied) => return refused(&crate::denial::node_error(denied)),
         };
         match self.consensus.propose_as_leader(self.term, batch).await {
             Ok(applied) => {

@@ -8,7 +8,6 @@ mod fetch;
 mod lookup;
 mod meaning;
 mod names;
-mod patience;
 mod peer;
 mod serve;
 mod shun;
@@ -23,7 +22,6 @@ use tokio::sync::watch;
 
 pub use self::meaning::registry_auth;
 pub(crate) use self::names::used_by_services;
-pub(crate) use self::patience::{PULL_PATIENCE, patiently};
 pub(crate) use self::serve::router;
 use self::shun::Shunned;
 use crate::member::Member;

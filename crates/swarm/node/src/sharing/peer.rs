@@ -14,7 +14,7 @@ use skep_cluster::transport::{Connection, pack, unpack};
 use skep_image::{ByteStream, DiffId, LayerSource};
 use skep_model::NodeId;
 use skep_model::cluster::GOSSIP_PORT;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::member::Member;
 
@@ -22,7 +22,6 @@ use crate::member::Member;
 pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(15);
 /// Silence after which a peer's port is probed, and the time limit of that. So a dead host costs twice as long.
 const PROBE_TIME: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Time limit for a question whose answer waits for a download. Pings find a dead host long before.
 pub(super) const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(600);
 /// A layer of which nothing arrives for this long counts as broken.
@@ -54,7 +53,7 @@ impl Peer {
         peers.collect()
     }
 
-    /// Waits for the answer while the peer's port is open, and asks again if the call breaks.
+    /// Waits for the answer while the peer's port is open, and asks again if the call times out.
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         question: &Question,
@@ -67,16 +66,18 @@ impl Peer {
     async fn call(&self, question: &Question) -> Result<Envelope, NoAnswer> {
         let calls = async {
             loop {
+                let began = Instant::now();
                 let status = match self.connection.sharing().ask(pack(question)).await {
                     Ok(reply) => return Ok(reply.into_inner()),
                     Err(status) => status,
                 };
                 tracing::debug!(node.id = %self.id, %status, "a peer did not answer");
-                // Only a failure of the transport has a source. The others are the peer's own verdict.
-                if status.source().is_none() || !self.connection.is_port_open(PROBE_TIME).await {
+                // Only a failure of the transport has a source. A quick one comes from another node or program at the
+                // peer's address.
+                let is_timeout = status.source().is_some() && began.elapsed() >= PROBE_TIME;
+                if !is_timeout || !self.connection.is_port_open(PROBE_TIME).await {
                     return Err(NoAnswer::Absent);
                 }
-                sleep(RETRY_PAUSE).await;
             }
         };
         let port_closes = async {

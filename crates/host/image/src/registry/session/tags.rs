@@ -26,7 +26,7 @@ impl Session {
         settings: &Arc<Settings>,
         reference: &Reference,
         auth: Option<&RegistryAuth>,
-        is_wanted: fn(&str) -> bool,
+        is_wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<String>> {
         for mirror in settings.mirrors(&reference.domain).await {
             if let Ok(session) = Self::first(settings, vec![mirror], reference, None, "pull", None).await
@@ -38,7 +38,7 @@ impl Session {
         Self::open(settings, reference, auth, "pull").await?.tags(reference, is_wanted).await
     }
 
-    async fn tags(&self, reference: &Reference, is_wanted: fn(&str) -> bool) -> Result<Vec<String>> {
+    async fn tags(&self, reference: &Reference, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> Result<Vec<String>> {
         let (mut tags, mut total_bytes) = (Vec::new(), 0);
         let mut url = self.url(&format!("tags/list?n={PAGE_SIZE}"));
         for number in 0..MAX_PAGES {
