@@ -77,19 +77,20 @@ struct Statement {
     test: String,
 }
 
-/// Returns the files of the tests, each with its module's path. A test binary is a file, or a folder of files.
+/// Returns the files of the tests, each with its module's path. A subject is a file, or a folder of files.
 fn test_files(root: &Path) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let stem = |path: &Path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(root.join(FOLDER))? {
-        let binary = entry?.path();
-        if !binary.is_dir() {
-            files.insert(stem(&binary), binary);
+        let subject = entry?.path();
+        if !subject.is_dir() {
+            files.insert(stem(&subject), subject);
             continue;
         }
-        for module in std::fs::read_dir(&binary)? {
+        for module in std::fs::read_dir(&subject)? {
             let module = module?.path();
-            files.insert(format!("{}::{}", stem(&binary), stem(&module)), module);
+            let path = format!("{}::{}", stem(&subject), stem(&module));
+            files.insert(path.trim_end_matches("::mod").to_owned(), module);
         }
     }
     files.retain(|_, path| path.extension().is_some_and(|extension| extension == "rs"));

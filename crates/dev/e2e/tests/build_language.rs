@@ -191,3 +191,15 @@ fn buildkit_clients_get_its_environment_and_its_checks() {
     let said = context.build("ARG BUILD_FROM\nFROM $BUILD_FROM", "--check").stdout;
     assert!(said.contains("InvalidDefaultArgInFrom") && said.contains("should not be blank"), "{said}");
 }
+
+/// Stages are planned recursively, and a stack that overflows ends the daemon.
+#[test]
+fn the_longest_chain_of_stages_is_built() {
+    let lab = Lab::host(&[]);
+    let Some(context) = Context::buildkit(&lab) else { return };
+    context.write("a", "passed on");
+    let stage = |number: u32| format!("FROM busybox AS s{number}\nCOPY --from=s{} /a /a\n", number - 1);
+    let chain = String::from_iter((2..=100).map(stage));
+    context.build(&format!("FROM busybox AS s1\nCOPY a /a\n{chain}"), "").ok();
+    assert_eq!(context.run("cat /a"), "passed on");
+}

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use skep_e2e::{Lab, Ran};
 
-use crate::tree::{HOLE_BYTES, Traits, grow};
+use crate::archives::tree::{HOLE_BYTES, Traits, grow};
 
 /// GNU tar, with the options that make it keep everything.
 pub(crate) const TAR: &str = "/usr/bin/tar --numeric-owner --xattrs --xattrs-include=* --warning=no-timestamp";

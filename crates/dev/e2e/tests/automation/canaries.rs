@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use skep_e2e::{Following, Lab, eventually};
 
-use crate::swarm::{DEPLOY, ECHO, Swarm, get};
+use crate::automation::swarm::{DEPLOY, ECHO, Swarm, get};
 
 /// The canary gets about one error a second, and fails at the sixth.
 const GONE_WITHIN: Duration = Duration::from_mins(1);

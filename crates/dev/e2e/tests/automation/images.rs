@@ -1,6 +1,6 @@
 use skep_e2e::{LATER, Lab, Registry, eventually};
 
-use crate::swarm::{DEPLOY, Swarm};
+use crate::automation::swarm::{DEPLOY, Swarm};
 
 #[test]
 fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once() {

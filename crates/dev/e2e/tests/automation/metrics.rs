@@ -2,7 +2,7 @@ use std::time::SystemTime;
 
 use skep_e2e::Lab;
 
-use crate::swarm::Swarm;
+use crate::automation::swarm::Swarm;
 
 const CREATE: &str = "docker service create -d --no-resolve-image --stop-signal KILL";
 

@@ -1,6 +1,6 @@
 use skep_e2e::Lab;
 
-use crate::swarm::{DEPLOY, Swarm};
+use crate::automation::swarm::{DEPLOY, Swarm};
 
 #[test]
 fn the_commands_of_docker_volume_backup_and_ofelia_run_after_the_switch() {

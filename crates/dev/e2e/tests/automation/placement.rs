@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::swarm::{Swarm, await_answers, get};
+use crate::automation::swarm::{Swarm, await_answers, get};
 
 #[test]
 fn a_host_that_returns_gets_its_share_only_when_it_stays_and_affinities_hold() {

@@ -3,7 +3,7 @@ use std::net::TcpStream;
 
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::swarm::{DEPLOY, ECHO, Swarm, await_answers, get};
+use crate::automation::swarm::{DEPLOY, ECHO, Swarm, await_answers, get};
 
 #[test]
 fn the_count_follows_the_requests_and_neither_a_deploy_nor_a_leader_changes_it() {

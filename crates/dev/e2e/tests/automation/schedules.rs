@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::swarm::{DEPLOY, Swarm};
+use crate::automation::swarm::{DEPLOY, Swarm};
 
 const CREATE: &str = "timeout 60 docker service create -q --no-resolve-image --stop-grace-period 1s";
 

@@ -3,7 +3,7 @@
 use skep_e2e::database::image;
 use skep_e2e::{Following, Lab};
 
-use crate::swarm::Swarm;
+use crate::backups::swarm::Swarm;
 
 const BACKUPS: usize = 20;
 

@@ -2,7 +2,7 @@
 
 use skep_e2e::Lab;
 
-use crate::swarm::Swarm;
+use crate::backups::swarm::Swarm;
 
 /// A valid recovery key of no target.
 const OTHER_KEY: &str = "SKEP1-000G40R-40M30E2-09185GR-38E1W81-24GK2GA-HC5RR34-D1P70X3-RFP63ED";

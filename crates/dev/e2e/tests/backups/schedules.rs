@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::swarm::Swarm;
+use crate::backups::swarm::Swarm;
 
 #[test]
 fn a_schedule_saves_tries_a_restore_and_thins_out_without_disturbing_the_task() {

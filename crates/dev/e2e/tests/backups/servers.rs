@@ -1,6 +1,6 @@
 //! SeaweedFS and OpenSSH on a host of the lab. They end with that host.
 
-use crate::swarm::Swarm;
+use crate::backups::swarm::Swarm;
 
 const ACCESS_KEY: &str = "test-access-key";
 const SECRET_KEY: &str = "test-secret-key";

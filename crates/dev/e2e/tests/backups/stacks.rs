@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::swarm::Swarm;
+use crate::backups::swarm::Swarm;
 
 /// Two tasks that take turns, so that `ping` has written as many lines as `pong`, or one more. Pipes on this machine
 /// stand for their network.

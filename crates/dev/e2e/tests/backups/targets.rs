@@ -5,8 +5,8 @@ use std::path::Path;
 
 use skep_e2e::Lab;
 
-use crate::servers::Target;
-use crate::swarm::Swarm;
+use crate::backups::servers::Target;
+use crate::backups::swarm::Swarm;
 
 const STACK: &str = "
 version: '3.8'

@@ -2,7 +2,7 @@
 
 use skep_e2e::shell::Shell;
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const STOCK: &str = r#"
 version: "3.8"

@@ -4,7 +4,7 @@ use skep_e2e::Lab;
 use skep_e2e::database::image;
 use skep_e2e::shell::Shell;
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const COMMIT: &str = "git init -q .; git add -A; git -c user.name=a -c user.email=a@example.com commit -qm change";
 

@@ -3,7 +3,7 @@
 use skep_e2e::busybox_tar;
 use skep_e2e::shell::Shell;
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const FOLDER: &str = "/var/lib/postgresql/data";
 

@@ -1,6 +1,6 @@
 //! A failed deploy leaves the stack as it was, a plan is what happens, and secrets have versions.
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const CHAIN: &str = r#"
 x-service: &service

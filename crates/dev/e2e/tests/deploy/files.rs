@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const FILES: &str = r#"
 x-task: &task { image: busybox, pull_policy: never, init: true, user: "1000", command: sleep 600 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, Registry};
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const COMPOSE: &str = "
 services:

@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, Registry, busybox_tar};
 
-use crate::project::{DEPLOY, Project, has};
+use crate::deploy::project::{DEPLOY, Project, has};
 
 const COMPOSE: &str = "
 services:

@@ -7,7 +7,7 @@ use skep_e2e::load::{self, Load};
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, eventually};
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 /// The database is a web server that logs each migration. A migration fails without it, and a web fails without its
 /// version's migration, so a task that starts early shows as a failed one.

@@ -1,6 +1,6 @@
 //! Keys of Compose files that Docker's services lack.
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const ADDRESSES: &str = r#"
 services:

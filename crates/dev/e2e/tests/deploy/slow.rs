@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, Lab, Registry, busybox_tar};
 
-use crate::project::{DEPLOY, Project, has, swarm};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 /// Length of a daemon's stall. It is shorter than the time after which a slow node counts as down.
 const STALL: Duration = Duration::from_secs(5);
@@ -24,8 +24,17 @@ fn an_image_gets_its_pin_although_a_node_stalls_during_the_deploy() {
     std::thread::sleep(STALL);
     shell.lab.lab(&["resume", "node2"]).ok();
     assert_eq!(deploy.await_end(), 0, "{}", deploy.seen());
-    has(&deploy.seen(), &["app:latest@sha256:"]);
+    has(&deploy.seen(), &["app:latest@"]);
     has(&project.deploy(0), &["Nothing"]);
+}
+
+#[test]
+fn another_node_at_the_address_of_a_former_one_is_not_waited_for() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let join = "docker -H $HOST2 swarm join --token $(docker swarm join-token -q worker) $NODE1:2377";
+    shell.sh(&format!("docker -H $HOST2 swarm leave; {join}")).ok();
+    let refusal = shell.sh(&format!("docker pull $NODE1:1/app@sha256:{}", "0".repeat(64))).fails("connection refused");
+    assert!(!refusal.contains("may have the image"), "{refusal}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tasks that share storage under Compose share a node.
 
-use crate::project::{Project, has, swarm};
+use crate::deploy::project::{Project, has, swarm};
 
 const SHARED: &str = r#"
 x-task: &task { image: busybox, pull_policy: never, init: true, command: sleep 600 }

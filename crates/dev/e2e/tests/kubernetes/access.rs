@@ -1,6 +1,6 @@
 //! Roles, the API from inside a pod, refusals, and the manual's example.
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 pub(crate) const EXAMPLE: &str = include_str!("../../../../../examples/kubernetes/hello.yaml");
 

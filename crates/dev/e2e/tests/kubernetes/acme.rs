@@ -3,8 +3,8 @@
 use serde_json::json;
 use skep_e2e::Following;
 
-use crate::cluster::Cluster;
-use crate::routes::application;
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::routes::application;
 
 /// pebble's own certificate, which the swarm trusts.
 const TRUST: &str = "new='openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256'

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_e2e::Following;
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 pub(crate) const WEB: &str = "
 apiVersion: apps/v1

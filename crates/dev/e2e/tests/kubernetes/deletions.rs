@@ -1,6 +1,6 @@
 //! Deletions as kubectl makes them, which waits for their end.
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// It needs three seconds to say goodbye, which is more than its spec allows, and then never ends.
 const SLOW_POD: &str = r#"

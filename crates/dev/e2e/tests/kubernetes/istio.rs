@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// `/cgi-bin/chain` answers with the pod's name and the answer of the next Service. `/cgi-bin/flaky` fails twice.
 const SERVER: &str = r#"mkdir -p /www/cgi-bin; cd /www; hostname >index.html

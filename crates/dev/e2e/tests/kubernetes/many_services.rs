@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// Starts a pod that answers with its name.
 fn start(cluster: &Cluster, name: &str) {

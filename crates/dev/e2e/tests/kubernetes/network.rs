@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use serde_json::json;
 use skep_e2e::{Following, LATER};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// Starts a pod on a host. It answers with its name on the port `http`, and on 9000, which its probe asks.
 fn start(cluster: &Cluster, name: &str, app: &str, host: usize, port: u16) {

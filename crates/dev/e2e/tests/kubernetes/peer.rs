@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use self::histories::{Write, history};
-use crate::cluster::{Cluster, tools};
+use crate::kubernetes::cluster::{Cluster, tools};
 
 /// Runs on the lab's host, and ends with it.
 const REAL_SERVER: &str = "

@@ -1,6 +1,6 @@
 //! Affinity, taints, budgets and `kubectl drain`.
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 const WEB: &str = "
 apiVersion: apps/v1

@@ -2,7 +2,7 @@
 
 use skep_e2e::{Lab, Registry, busybox_tar};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 #[test]
 fn a_pod_waits_for_its_pull_secret_and_host_path_and_gets_the_newest_image() {

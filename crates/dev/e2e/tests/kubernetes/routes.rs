@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_e2e::load::Load;
 use skep_e2e::{LATER, eventually, kept};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 const CERTIFICATE: &str = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=shop \
     -addext subjectAltName=DNS:shop.test,DNS:split.test,DNS:issued.test -keyout key -out certificate";

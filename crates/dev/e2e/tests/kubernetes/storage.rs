@@ -3,7 +3,7 @@
 use skep_e2e::database::{Database, Fault, image};
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// Each start adds a line with its node, so the file shows whether a pod has ever had an empty copy.
 const DIARY: &str = "

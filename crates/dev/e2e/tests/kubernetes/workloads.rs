@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_e2e::load::{self, Load};
 use skep_e2e::{LATER, eventually};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 const WEB: &str = "
 apiVersion: apps/v1

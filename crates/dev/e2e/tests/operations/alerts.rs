@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, Lab};
 
-use crate::setup::{CREATE, Inbox};
+use crate::operations::setup::{CREATE, Inbox};
 
 #[test]
 fn each_problem_is_sent_once_and_resolved_also_by_the_next_leader() {

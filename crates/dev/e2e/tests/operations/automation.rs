@@ -1,6 +1,6 @@
 //! The commands, events and metrics of automation and quotas.
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 #[test]
 fn a_run_shows_in_commands_events_and_metrics() {

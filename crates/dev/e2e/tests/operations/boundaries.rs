@@ -2,7 +2,7 @@
 
 use skep_e2e::shell::Shell;
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 const SHOP: &str = "--label com.docker.stack.namespace=shop";
 

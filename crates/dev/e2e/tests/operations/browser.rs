@@ -3,7 +3,7 @@
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;
 
-use crate::setup::ACCOUNT;
+use crate::operations::setup::ACCOUNT;
 
 /// Chromium drops its connections when any interface changes, as those of other labs do. So it runs in the network of a
 /// fourth host, which is not in the swarm.

@@ -3,7 +3,7 @@
 use skep_e2e::Following;
 use skep_e2e::shell::Shell;
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 /// Puts `skep` on the path, and an `ssh` that runs its command on the lab's host of that name.
 fn install(shell: &mut Shell) {

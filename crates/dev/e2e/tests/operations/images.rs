@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{Ran, Registry};
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 const BASE: &str = "skep.internal/shop/base";
 const WEB: &str = "skep.internal/shop/web";

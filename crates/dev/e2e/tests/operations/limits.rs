@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 /// A caller on the read-only socket.
 struct Caller {

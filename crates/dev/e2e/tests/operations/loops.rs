@@ -3,7 +3,7 @@
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;
 
-use crate::setup::{CREATE, Inbox};
+use crate::operations::setup::{CREATE, Inbox};
 
 const LOOPS: [&str; 12] = [
     "alerts",

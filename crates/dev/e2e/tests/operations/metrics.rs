@@ -4,7 +4,7 @@ use serde_json::Value;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, eventually};
 
-use crate::setup::{CREATE, Inbox, swarm};
+use crate::operations::setup::{CREATE, Inbox, swarm};
 
 /// Holds 30 MB, and uses a tenth of a core.
 const BUSY: &str =

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 /// Returns where `value` differs from `schema`. Stricter than JSON Schema: a member that is not described is a fault.
 fn faults(description: &Value, schema: &Value, value: &Value, place: &str) -> Vec<String> {

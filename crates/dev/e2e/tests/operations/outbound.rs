@@ -3,7 +3,7 @@
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;
 
-use crate::setup::CREATE;
+use crate::operations::setup::CREATE;
 
 /// Makes the swarm call a registry, a bucket, a git server, an ACME server and a webhook at `server`. None of the
 /// commands succeeds. Each pair is a script, and the path that it asks for.

@@ -3,7 +3,7 @@
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;
 
-use crate::setup::{ACCOUNT, CREATE, swarm};
+use crate::operations::setup::{ACCOUNT, CREATE, swarm};
 
 const PAGE: &str = "<title>skep";
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use skep_e2e::{Following, LATER};
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 fn routes() -> Vec<Vec<&'static str>> {
     include_str!("routes.txt")

@@ -2,7 +2,7 @@
 
 use skep_e2e::shell::Shell;
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 const SAMPLE: &str = "mkdir -p in/deep/er; cd in; head -c 3M /dev/urandom >deep/er/rows; ln deep/er/rows hard
     ln -s /nowhere link; mkfifo pipe; truncate -s 8M holes; chown -hR 70:71 .; chmod 700 .; chmod 2750 deep";

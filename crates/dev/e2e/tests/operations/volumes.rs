@@ -1,6 +1,6 @@
 //! `skep volume`, by each role. The tests of homes and moves themselves are in other binaries.
 
-use crate::setup::{CREATE, swarm};
+use crate::operations::setup::{CREATE, swarm};
 
 #[test]
 fn volumes_are_listed_moved_forgotten_and_promoted_by_those_who_may() {

@@ -7,10 +7,10 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::actions::{ACTIONS, Action, Time};
-use crate::judge::Verdict;
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
+use crate::owner::actions::{ACTIONS, Action, Time};
+use crate::owner::judge::Verdict;
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
 
 /// Seeds take these in turn, so a seed keeps its face when actions are added.
 const FACES: [Face; 6] = [Face::Stack, Face::Stack, Face::Stack, Face::Stack, Face::Docker, Face::Kubernetes];
@@ -141,7 +141,7 @@ fn one_of<T: Copy + fmt::Display>(values: &[T], word: &str) -> Result<T, String>
 
 #[test]
 fn seeds_reach_every_action_and_each_printed_story_can_be_replayed() {
-    let stories = Vec::from_iter((0..300).map(|seed| Story::generate(seed, crate::STEPS)));
+    let stories = Vec::from_iter((0..300).map(|seed| Story::generate(seed, crate::owner::STEPS)));
     for action in ACTIONS {
         let mut steps = stories.iter().flat_map(|story| &story.steps);
         assert!(steps.any(|step| step.action.name == action.name), "no story has {}", action.name);

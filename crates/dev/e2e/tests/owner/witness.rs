@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_e2e::LATER;
 
-use crate::judge::{Fault, Judge, Keeper, Reach, Rows, Rule, Verdict};
+use crate::owner::judge::{Fault, Judge, Keeper, Reach, Rows, Rule, Verdict};
 
 /// The lab's last host. It is in no swarm.
 pub(crate) const LAPTOP: usize = 4;

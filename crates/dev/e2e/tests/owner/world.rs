@@ -11,8 +11,8 @@ use serde_json::Value;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, busybox_tar, compare, skep_binary};
 
-use crate::judge::{Keeper, Rule, Verdict};
-use crate::witness::{LAPTOP, Witness};
+use crate::owner::judge::{Keeper, Rule, Verdict};
+use crate::owner::witness::{LAPTOP, Witness};
 
 pub(crate) const MANAGER: usize = 1;
 pub(crate) const NODES: [usize; 3] = [MANAGER, 2, 3];

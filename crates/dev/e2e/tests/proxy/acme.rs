@@ -2,8 +2,8 @@
 
 use skep_e2e::{Following, LATER, eventually};
 
-use crate::swarm::Swarm;
-use crate::tls::AUTHORITY;
+use crate::proxy::swarm::Swarm;
+use crate::proxy::tls::AUTHORITY;
 
 const HOOK: &str = r#"#!/bin/sh
 echo "$1 $2" >>"$0.log"

@@ -2,8 +2,8 @@
 
 use skep_e2e::Following;
 
-use crate::load::update;
-use crate::swarm::Swarm;
+use crate::proxy::load::update;
+use crate::proxy::swarm::Swarm;
 
 fn from(service: &str, script: &str) -> String {
     format!("docker exec $(docker ps -qf name=^{service}) sh -c '{script}'")

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_e2e::load::Load;
 use skep_e2e::{LATER, eventually, kept};
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 #[track_caller]
 fn check(load: &Load, what: &str) {

@@ -2,7 +2,7 @@
 
 use skep_e2e::Following;
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 const REFUSED: &str = "curl: (7)";
 

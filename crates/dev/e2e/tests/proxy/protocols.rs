@@ -2,7 +2,7 @@
 
 use skep_e2e::Lab;
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 #[test]
 fn malformed_and_slow_requests_are_refused() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use skep_e2e::load::{self, Load};
 use skep_e2e::{Following, LATER, Lab, eventually, kept, skep_binary};
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 /// Returns the pids of a host's running processes with this name.
 fn pids(lab: &Lab, node: usize, name: &str) -> Vec<String> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use skep_e2e::load::Load;
 use skep_e2e::{LATER, eventually};
 
-use crate::swarm::Swarm;
-use crate::tls::AUTHORITY;
+use crate::proxy::swarm::Swarm;
+use crate::proxy::tls::AUTHORITY;
 
 const STATIC: &str = "\u{feff}global: {checkNewVersion: false}\r
 entryPoints:\r

@@ -2,7 +2,7 @@
 
 use skep_e2e::Following;
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 /// Makes the authority `ca.pem`, and the function `bundle FILE NAMES`.
 pub(crate) const AUTHORITY: &str = r#"new='openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256'

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::swarm::Swarm;
+use crate::proxy::swarm::Swarm;
 
 const SETTINGS: &str = "--providers.swarm.exposedByDefault=false --entrypoints.web.address=:80 \
     --entrypoints.websecure.address=:443 --entrypoints.trusting.address=:81 \

@@ -6,7 +6,7 @@ use std::process::Command;
 use skep_e2e::compare::{await_unchanged, get};
 use skep_e2e::{LATER, Lab, Ran, SOON, eventually};
 
-use crate::hosts::{NOVEMBER, Upgrade, load_on_all_hosts, new_program};
+use crate::released::hosts::{NOVEMBER, Upgrade, load_on_all_hosts, new_program};
 
 #[test]
 fn a_released_swarm_is_upgraded_host_by_host_under_load() {

@@ -3,7 +3,9 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::hosts::{DECEMBER, NOVEMBER, SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
+use crate::released::hosts::{
+    DECEMBER, NOVEMBER, SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released,
+};
 
 /// Makes one of everything, with the program `$MAKER`.
 const MAKE: &str = r#"skep() { "$MAKER" "$@"; }

@@ -3,7 +3,7 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::hosts::{SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
+use crate::released::hosts::{SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
 
 const COMPOSE: &str = r#"
 name: shop

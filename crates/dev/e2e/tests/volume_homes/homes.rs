@@ -2,7 +2,7 @@
 
 use skep_e2e::{LATER, eventually};
 
-use crate::swarm::{Swarm, other};
+use crate::volume_homes::swarm::{Swarm, other};
 
 /// Adds a line to the file `starts` at each start.
 const COUNTS_STARTS: &str = "--stop-signal KILL busybox sh -c 'echo start >>/data/starts; exec sleep 1d'";

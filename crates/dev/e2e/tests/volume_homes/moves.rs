@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use skep_e2e::{LATER, eventually};
 
-use crate::swarm::{Swarm, other};
+use crate::volume_homes::swarm::{Swarm, other};
 
 /// After the stop signal it goes on while the file `hold` exists, which keeps a move in its last phase.
 const HOLDS_ITS_STOP: &str = "--stop-grace-period 10m busybox sh -c \

@@ -1,6 +1,6 @@
 //! The nodes are asked for a task's data before anything is created.
 
-use crate::swarm::Swarm;
+use crate::volume_homes::swarm::Swarm;
 
 const SHOP: &str = r#"
 x-task: &task { image: busybox, pull_policy: never, init: true, command: sleep 600 }

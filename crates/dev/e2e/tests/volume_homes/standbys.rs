@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use skep_e2e::{Following, LATER, eventually};
 
-use crate::swarm::{Swarm, other};
+use crate::volume_homes::swarm::{Swarm, other};
 
 /// Makes the files `step-1`, `step-2` and so on, each first in `/data` and then in `/wal`. At its start it writes the
 /// numbers of those that it finds into `found`.

@@ -1,6 +1,6 @@
 //! Data that a command removes or replaces can be had back.
 
-use crate::swarm::Swarm;
+use crate::volume_homes::swarm::Swarm;
 
 #[test]
 fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty() {

@@ -1,6 +1,6 @@
 //! Plain containers beside a service's data: tools work, second servers do not, and other hosts name the home.
 
-use crate::swarm::Swarm;
+use crate::volume_homes::swarm::Swarm;
 
 const SLEEPS: &str = "--stop-signal KILL busybox sleep 1d";
 const COMPOSE: &str = "DOCKER_HOST=$HOST2 $SKEP_COMPOSE_ORACLE -p old";

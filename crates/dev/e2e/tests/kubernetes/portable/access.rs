@@ -1,7 +1,7 @@
 //! A pod's token, and the end of its namespace.
 
-use crate::access::EXAMPLE;
-use crate::cluster::Cluster;
+use crate::kubernetes::access::EXAMPLE;
+use crate::kubernetes::cluster::Cluster;
 
 #[test]
 fn a_pods_token_has_the_rights_of_its_roles_until_its_namespace_is_deleted() {

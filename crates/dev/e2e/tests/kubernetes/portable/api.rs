@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::api::WEB;
-use crate::cluster::Cluster;
+use crate::kubernetes::api::WEB;
+use crate::kubernetes::cluster::Cluster;
 
 #[test]
 fn kubectl_applies_compares_and_is_refused_as_in_kubernetes() {

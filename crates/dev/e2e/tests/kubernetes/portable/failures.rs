@@ -1,6 +1,6 @@
 //! The status of pods that end or cannot start, and the files that Kubernetes gives every container.
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 /// Returns a pod that runs once. `container` and `spec` are further members in YAML.
 fn pod(name: &str, container: &str, spec: &str) -> String {

@@ -1,6 +1,6 @@
 //! The life of a release. Helm 3 patches and polls; Helm 4 applies on the server and watches.
 
-use crate::cluster::{Cluster, tools};
+use crate::kubernetes::cluster::{Cluster, tools};
 
 const TEMPLATES: &str = r#"
 apiVersion: apps/v1

@@ -2,7 +2,7 @@
 
 use skep_e2e::eventually;
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 const READY: &str = "{.status.containerStatuses[*].ready}";
 const RESTARTS: &str = "{.status.containerStatuses[*].restartCount}";

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use skep_e2e::load::{Load, get_expecting};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
-/// Kubernetes needs the `preStop` sleep to lose no request. `crate::workloads` shows that skep does without.
+/// Kubernetes needs the `preStop` sleep to lose no request. `crate::kubernetes::workloads` shows that skep does
+/// without.
 const DEPLOYMENT: &str = "
 apiVersion: apps/v1
 kind: Deployment

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 
 use skep_e2e::{Following, LATER, eventually};
 
-use crate::cluster::Cluster;
+use crate::kubernetes::cluster::Cluster;
 
 const ECHO: &str = "
 apiVersion: v1

@@ -1,7 +1,7 @@
 //! StatefulSets, Jobs, claims, affinity and budgets, as far as one node shows them.
 
-use crate::cluster::Cluster;
-use crate::workloads::start_ordinals_in_order;
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::workloads::start_ordinals_in_order;
 
 #[test]
 fn workloads_keep_their_order_limits_budgets_and_data() {

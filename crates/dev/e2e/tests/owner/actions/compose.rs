@@ -1,11 +1,11 @@
 //! Docker Compose in the project's folder: before the first deploy, on the laptop, and beside the stack.
 
 use super::home_or_other;
-use crate::judge::{GIVEN_UP, Rule, Verdict};
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
-use crate::witness::LAPTOP;
-use crate::world::NODES;
+use crate::owner::judge::{GIVEN_UP, Rule, Verdict};
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
+use crate::owner::witness::LAPTOP;
+use crate::owner::world::NODES;
 
 fn compose(owner: &Owner, host: usize) -> Verdict<String> {
     owner.save()?;

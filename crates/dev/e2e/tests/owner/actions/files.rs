@@ -6,9 +6,9 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::judge::{Rule, Verdict};
-use crate::owner::Owner;
-use crate::project::{Kind, Service};
+use crate::owner::judge::{Rule, Verdict};
+use crate::owner::player::Owner;
+use crate::owner::project::{Kind, Service};
 
 const WEB_USER: u32 = 33;
 /// More than a revision's files may have.

@@ -1,10 +1,10 @@
 //! Draining, rebooting, rejoining and cloning the host that has the data.
 
-use crate::judge::{Rule, Verdict};
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
-use crate::witness::LAPTOP;
-use crate::world::{MANAGER, NODES};
+use crate::owner::judge::{Rule, Verdict};
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
+use crate::owner::witness::LAPTOP;
+use crate::owner::world::{MANAGER, NODES};
 
 pub(super) fn drain(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let home = owner.task(kind)?.host;

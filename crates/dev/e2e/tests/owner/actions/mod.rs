@@ -9,10 +9,10 @@ mod hosts;
 mod services;
 mod volumes;
 
-use crate::judge::Verdict;
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
-use crate::world::NODES;
+use crate::owner::judge::Verdict;
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
+use crate::owner::world::NODES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Time {

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::judge::{Keeper, Rule, Verdict};
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
-use crate::world::{MANAGER, NODES};
+use crate::owner::judge::{Keeper, Rule, Verdict};
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
+use crate::owner::world::{MANAGER, NODES};
 
 pub(super) fn avoid_manager(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     if !owner.is_live() {

@@ -1,10 +1,10 @@
 //! Commands on a volume itself, and the mistakes that `skep volume undo` takes back.
 
 use super::home_or_other;
-use crate::judge::{Keeper, Rule, Verdict};
-use crate::owner::Owner;
-use crate::project::{Face, Kind};
-use crate::world::NODES;
+use crate::owner::judge::{Keeper, Rule, Verdict};
+use crate::owner::player::Owner;
+use crate::owner::project::{Face, Kind};
+use crate::owner::world::NODES;
 
 /// Returns the command that moves a kind's volume to a node that its service accepts. Choice 0 is a worker.
 fn move_command(owner: &Owner, kind: Kind, choice: usize) -> Verdict<String> {

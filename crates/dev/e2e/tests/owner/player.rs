@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::judge::{self, Keeper, Rule, Verdict};
-use crate::project::{Face, Kind, Project, Service};
-use crate::world::{MANAGER, NODES, World};
+use crate::owner::judge::{self, Keeper, Rule, Verdict};
+use crate::owner::project::{Face, Kind, Project, Service};
+use crate::owner::world::{MANAGER, NODES, World};
 
 pub(crate) struct Owner {
     pub(crate) world: World,

@@ -1,10 +1,7 @@
 //! Behaviour that client libraries and tools rely on, and the docker command does not show.
 
-#[path = "clients/answers.rs"]
 mod answers;
-#[path = "clients/generator.rs"]
 mod generator;
-#[path = "clients/requests.rs"]
 mod requests;
 
 use std::io::{BufRead, BufReader, Read, Write};

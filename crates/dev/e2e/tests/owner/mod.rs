@@ -1,12 +1,12 @@
 //! A generated owner does at random what owners do, with the real clients, and must never lose data by it.
 //!
-//! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`owner`] plays it in a [`world`], where every
+//! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`player`] acts it in a [`world`], where every
 //! container reports to the [`witness`], and the [`judge`] holds the reports against the five rules. How to search,
 //! replay and extend: `docs/howto/the-generated-owner.md`.
 
 mod actions;
 mod judge;
-mod owner;
+mod player;
 mod project;
 mod story;
 mod witness;
@@ -14,9 +14,9 @@ mod world;
 
 use std::time::{Duration, Instant};
 
-use crate::judge::Fault;
-use crate::owner::Owner;
-use crate::story::Story;
+use crate::owner::judge::Fault;
+use crate::owner::player::Owner;
+use crate::owner::story::Story;
 
 /// Steps of a story after its first deploy.
 const STEPS: u64 = 8;

@@ -2,9 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic as a test may")]
 
-#[path = "archives/sample.rs"]
 mod sample;
-#[path = "archives/tree.rs"]
 mod tree;
 
 use std::fs::{self, File};
@@ -12,8 +10,8 @@ use std::fs::{self, File};
 use skep_e2e::build::{Context, Protocol};
 use skep_e2e::{Lab, Ran};
 
-use crate::sample::{Sample, TAR};
-use crate::tree::Traits;
+use crate::archives::sample::{Sample, TAR};
+use crate::archives::tree::Traits;
 
 /// `SKEP_E2E_SEED` names another.
 const SEED: u64 = 1;
