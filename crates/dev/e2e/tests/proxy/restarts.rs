@@ -103,6 +103,17 @@ fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
         proxies.len() == 2 && tunnels.len() == 1 && tunnels != first[1][1]
     });
     check_all("after an upgrade");
+    // A locked manager has neither routes nor keys: like a daemon that is slow to start.
+    let key = swarm.sh("docker swarm update --autolock >/dev/null; docker swarm unlock-key --quiet").ok();
+    lab.lab(&["restart", "node1"]).ok();
+    check_all("while the new daemon is locked");
+    assert_eq!(processes(1), first[0]);
+    swarm.sh(&format!("echo {key} | docker swarm unlock")).ok();
+    eventually(LATER, "the manager's new proxy and tunnel", || {
+        let [proxies, tunnels] = processes(1);
+        proxies.len() == 2 && tunnels.len() == 1 && tunnels != first[0][1]
+    });
+    check_all("after the manager's upgrade");
     slow.send(b"y");
     assert_eq!(slow.line(), "HTTP/1.1 200 OK");
     drop((chats, slow));
