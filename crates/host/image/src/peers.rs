@@ -26,7 +26,7 @@ pub trait Peers: Send + Sync + std::fmt::Debug {
     async fn fetch(&self, digest: &Digest) -> Option<Attempt>;
 
     /// Has a manager find the image of one of this host's tasks, and brings it here. With `may_pull`, the manager asks
-    /// the registry, too. The error is an [`Attempt::failure`].
+    /// the registry, too. The error is an [`Attempt::failure`], or names a manager that is too slow.
     async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError>;
 
     /// Asks a manager which image of the swarm's nodes this host may have by that name.

@@ -162,7 +162,9 @@ fn reason(url: &str, error: &reqwest::Error) -> String {
     }
     // The resolver's error has no public type.
     if text.contains("dns error") || text.contains("failed to lookup address") {
-        return format!("dial tcp: lookup {host}: no such host");
+        let has_no_answer = text.contains("Temporary failure");
+        let reason = if has_no_answer { "Temporary failure in name resolution" } else { "no such host" };
+        return format!("dial tcp: lookup {host}: {reason}");
     }
     let unverified = "tls: failed to verify certificate: x509: certificate";
     match tls_error(error) {

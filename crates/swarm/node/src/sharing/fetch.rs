@@ -140,17 +140,22 @@ impl Peers for Sharing {
 
     async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError> {
         let Some(member) = self.member() else { return Ok(None) };
+        let mut outcome = Ok(None);
         for manager in Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id)) {
             let question =
                 Question::TaskImage { image: image.to_string(), may_pull: may_pull && manager.id != member.node_id() };
-            if let Ok(Some(id)) = manager.ask(&question, DOWNLOAD_DEADLINE).await {
-                return match self.fetch(&id).await.and_then(|attempt| attempt.failure) {
-                    Some(error) => Err(error),
-                    None => Ok(self.images.offers_copy(&id).map(|_| id)),
-                };
+            match manager.ask(&question, DOWNLOAD_DEADLINE).await {
+                Ok(Some(id)) => {
+                    return match self.fetch(&id).await.and_then(|attempt| attempt.failure) {
+                        Some(error) => Err(error),
+                        None => Ok(self.images.offers_copy(&id).map(|_| id)),
+                    };
+                }
+                Err(NoAnswer::Slow) => outcome = Err(too_busy(&manager.id)),
+                Ok(None) | Err(NoAnswer::Absent) => {}
             }
         }
-        Ok(None)
+        outcome
     }
 
     async fn find_by_name(&self, name: &Reference) -> Option<Digest> {
