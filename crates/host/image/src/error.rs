@@ -58,6 +58,11 @@ impl From<skep_os::Interrupted> for ImageError {
 }
 
 impl ImageError {
+    /// Whether a registry or another node is only slow or busy.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuchImage(_) | Self::NotFound(_) => ErrorKind::NotFound,

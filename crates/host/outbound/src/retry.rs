@@ -5,10 +5,14 @@ use std::time::{Duration, SystemTime};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{RequestBuilder, Response};
 use skep_boxed::boxed;
+use tokio::time::Instant;
 
 /// The usual number of tries. Their pauses add up to about four seconds.
 pub const ATTEMPTS: u32 = 5;
 pub const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// Time for which a command that somebody waits for asks a busy server again.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// Longest pause that a server may ask for. After a longer one its refusal is the result.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -64,6 +68,24 @@ pub async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
     request.send().await
 }
 
+/// Repeats work of several requests while its failure `is_temporary`. Returns the first other result, or the last one
+/// that began within `patience`.
+pub async fn patiently<T, E, Attempt: Future<Output = Result<T, E>>>(
+    patience: Duration,
+    is_temporary: fn(&E) -> bool,
+    attempt: impl Fn() -> Attempt,
+) -> Result<T, E> {
+    let (deadline, mut pause) = (Instant::now() + patience, Duration::from_secs(1));
+    loop {
+        match attempt().await {
+            Err(error) if is_temporary(&error) && Instant::now() + pause < deadline => {}
+            result => return result,
+        }
+        tokio::time::sleep(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +94,20 @@ mod tests {
         let response = || http::Response::builder().status(status).header(RETRY_AFTER, retry_after).body("").unwrap();
         let mut retries = Retries::new(ATTEMPTS);
         std::iter::from_fn(|| retries.pause_after(&Ok(response().into()))).map(|pause| pause.as_millis()).collect()
+    }
+
+    /// Returns the result, and the seconds until it came, of work that fails for the first `outage`.
+    async fn during(outage: Duration, is_temporary: bool) -> (bool, u64) {
+        let began = Instant::now();
+        let attempt = || async move { if began.elapsed() < outage { Err(is_temporary) } else { Ok(()) } };
+        (patiently(PATIENCE, |error| *error, attempt).await.is_ok(), began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_is_waited_out_and_a_verdict_is_not() {
+        assert_eq!(during(Duration::from_secs(10), true).await, (true, 15));
+        assert_eq!(during(Duration::MAX, true).await, (false, 23));
+        assert_eq!(during(Duration::MAX, false).await, (false, 0));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use skep_model::stack::git::{GitAddress, GitWish, Transport};
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
+use skep_outbound::retry::{PATIENCE, is_temporary, patiently};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -165,6 +166,12 @@ impl Remote {
         command
     }
 
+    /// Runs a command that asks the server, and repeats it while that is busy.
+    async fn ask(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
+        let is_busy = |error: &GitError| matches!(error, GitError::Unreadable(text) if names_a_temporary_status(text));
+        patiently(PATIENCE, is_busy, || self.run(arguments, limit)).await
+    }
+
     /// Returns the command's output.
     async fn run(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
         let failed = |reason: &str| GitError::Unreadable(format!("git {} failed: {reason}", arguments[0]));
@@ -205,7 +212,7 @@ impl Remote {
             }
         };
         let arguments = Vec::from_iter(["ls-remote", "--", url].into_iter().chain(names.iter().map(String::as_str)));
-        let listing = self.run(&arguments, LOOK_TIMEOUT).await?;
+        let listing = self.ask(&arguments, LOOK_TIMEOUT).await?;
         first_listed(&String::from_utf8_lossy(&listing), &names).ok_or_else(|| {
             GitError::Unreadable(match branch.as_str() {
                 "" => "the repository has no default branch: name one, as in URL#main".to_owned(),
@@ -228,7 +235,7 @@ impl Remote {
             }
         };
         tokio::select! {
-            fetched = self.run(&arguments, FETCH_TIMEOUT) => drop(fetched?),
+            fetched = self.ask(&arguments, FETCH_TIMEOUT) => drop(fetched?),
             () = grown => {
                 let text = format!("the commit has more than {} MiB when compressed", MAX_FETCH_BYTES >> 20);
                 return Err(NodeError::BadRequest(text).into());
@@ -241,6 +248,12 @@ impl Remote {
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
         Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing })
     }
+}
+
+/// git passes on curl's text for an HTTP status.
+fn names_a_temporary_status(errors: &str) -> bool {
+    let status = errors.split_once("returned error: ").and_then(|(_, rest)| rest.get(..3)?.parse().ok());
+    status.is_some_and(is_temporary)
 }
 
 fn is_hash(text: &str) -> bool {
@@ -317,8 +330,7 @@ fn reason(errors: &str, private: &[String]) -> String {
         errors.lines().filter(is_own).take(2).map(|line| line.trim_start_matches("fatal: ").trim_end_matches('.'));
     let text = private.iter().fold(Vec::from_iter(lines).join("; "), |text, secret| text.replace(secret, "(hidden)"));
     let is_untrusted = ["verification failed", "certificate problem"].iter().any(|sign| text.contains(sign));
-    let advice =
-        if is_untrusted { "; add a private authority on every manager, with update-ca-certificates" } else { "" };
+    let advice = if is_untrusted { "; add a private authority to the setting trusted-ca" } else { "" };
     format!("{:.400}{advice}", plain(&skep_build::source::without_credentials(&text)))
 }
 
@@ -344,6 +356,16 @@ pub(crate) mod tests {
         let address = GitAddress::parse(address).unwrap();
         let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
         Remote::open(parent, &Role::Admin, &wish).await.unwrap()
+    }
+
+    #[test]
+    fn a_busy_server_is_told_from_a_missing_repository() {
+        let said =
+            |status| format!("unable to access 'https://git.test/r/': The requested URL returned error: {status}");
+        assert_eq!(
+            [429, 503, 403, 404].map(|status| names_a_temporary_status(&said(status))),
+            [true, true, false, false]
+        );
     }
 
     #[test]

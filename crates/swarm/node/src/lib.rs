@@ -39,7 +39,6 @@ mod trusted_ca;
 mod backups;
 mod disk;
 mod disk_report;
-mod image_retry;
 mod images;
 mod sandboxes;
 mod sharing;

@@ -236,7 +236,7 @@ fn a_private_repository_is_read_over_https_only_with_its_token_and_a_trusted_cer
         let url = "https://$NODE1:8443/cgi-bin/git/shop#main";
         project.exits(code, &format!("{DEPLOY} -p shop --git {url} --git-credentials-file ../token"))
     };
-    has(&deploy(1, "hunter2"), &["certificate", "update-ca-certificates"]);
+    has(&deploy(1, "hunter2"), &["certificate", "trusted-ca"]);
     // A lab's host has mounts of its own.
     shell.lab.on(1, &["mount", "--bind", &format!("{folder}/server.pem"), "/etc/ssl/certs/ca-certificates.crt"]).ok();
     has(&deploy(1, "wrong"), &["has refused them"]);

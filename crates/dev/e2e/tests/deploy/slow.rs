@@ -37,13 +37,11 @@ fn another_node_at_the_address_of_a_former_one_is_not_waited_for() {
     assert!(!refusal.contains("may have the image"), "{refusal}");
 }
 
-#[test]
-fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
+/// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
+fn with_a_busy_registry() -> Option<(Shell, Registry)> {
     let flags = ["--insecure-registry", "node1:5000", "--insecure-registry", "node1:5001"];
-    let Some(shell) = Shell::of(Lab::up(&[&["--managers", "1", "--workers", "0", "--"], &flags[..]].concat())) else {
-        return;
-    };
-    let _registry = Registry::start(&shell.lab);
+    let shell = Shell::of(Lab::up(&[&["--managers", "1", "--workers", "0", "--"], &flags[..]].concat()))?;
+    let registry = Registry::start(&shell.lab);
     shell.lab.docker_with_input(1, &["import", "-", "node1:5000/app"], &busybox_tar()).ok();
     shell.sh("docker push node1:5000/app; docker rmi node1:5000/app").ok();
     // Each manifest fails more often than one request is repeated.
@@ -55,6 +53,19 @@ fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
         "server registry 127.0.0.1:5000",
     ];
     shell.serve_haproxy(1, "busy", &lines);
+    Some((shell, registry))
+}
+
+#[test]
+fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
+    let Some((shell, _registry)) = with_a_busy_registry() else { return };
     Project::new(&shell, "shop", &compose("node1:5001/app")).deploy(0);
     shell.says("grep ' 503 ' busy.log", "/manifests/sha256:");
+}
+
+#[test]
+fn a_build_outlasts_a_registry_that_is_busy_with_its_base_image() {
+    let Some((shell, _registry)) = with_a_busy_registry() else { return };
+    shell.sh("echo 'FROM node1:5001/app' | docker build -q -").ok();
+    shell.says("grep ' 503 ' busy.log", "/manifests/latest");
 }

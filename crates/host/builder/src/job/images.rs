@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use skep_build::key;
-use skep_image::{DiffId, Lease, PullOptions, RegistryAuth, check_platform, normalize_platform};
+use skep_image::{DiffId, ImageError, Lease, PullOptions, RegistryAuth, check_platform, normalize_platform};
 use skep_model::Timestamp;
 use skep_model::reference::Reference;
+use skep_outbound::retry::{PATIENCE, patiently};
 
 use super::{Job, Snapshot};
 use crate::cache::{Record, inline};
@@ -79,7 +80,8 @@ impl Job {
                 return self.snapshot(&config);
             }
             let options = PullOptions { auth: self.login(&name.parse().map_err(invalid)?).await?, platform: None };
-            let id = task.transfer(|progress| self.images().pull(name, options, progress)).await?;
+            let pull = || task.transfer(|progress| self.images().pull(name, options.clone(), progress));
+            let id = patiently(PATIENCE, ImageError::is_temporary, pull).await?;
             self.snapshot(&self.images().raw_config(&id)?)
         };
         pull.await.map_err(|error| error.context(format!("failed to resolve source metadata for {name}")))
@@ -90,12 +92,14 @@ impl Job {
         let reference = name.parse().map_err(invalid)?;
         let options = PullOptions { auth: self.login(&reference).await?, platform: Some(platform.to_owned()) };
         // A tenant's registry could name any layer of this host, so the tenant must have downloaded it once.
-        let host = self.host.clone();
-        let may_reuse = Box::new(move |layer: &DiffId| {
-            host.tenant.is_none() || host.cache.record(&host.scoped(key::hash(layer))).is_some()
-        });
-        let (config, layers) =
-            task.transfer(|progress| self.images().pull_layers(&reference, options, may_reuse, progress)).await?;
+        let pull = || {
+            let (host, reference, options) = (self.host.clone(), &reference, options.clone());
+            let may_reuse = Box::new(move |layer: &DiffId| {
+                host.tenant.is_none() || host.cache.record(&host.scoped(key::hash(layer))).is_some()
+            });
+            task.transfer(move |progress| self.images().pull_layers(reference, options, may_reuse, progress))
+        };
+        let (config, layers) = patiently(PATIENCE, ImageError::is_temporary, pull).await?;
         self.blocking(move |job| {
             for layer in layers.layers().iter().cloned() {
                 let key = job.host.scoped(key::hash(&layer));

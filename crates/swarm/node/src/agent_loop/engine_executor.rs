@@ -111,7 +111,9 @@ impl EngineExecutor {
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
     /// written, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
-        crate::image_retry::patiently(crate::image_retry::PULL_PATIENCE, || self.try_to_get_image(request).boxed())
+        /// Time for which a node keeps trying before a task fails for its image.
+        const PATIENCE: std::time::Duration = std::time::Duration::from_mins(2);
+        skep_outbound::retry::patiently(PATIENCE, ImageError::is_temporary, || self.try_to_get_image(request).boxed())
             .await
     }
 
