@@ -6,6 +6,7 @@
 //! [`View::is_lost`] and [`View::is_up`].
 
 mod attempt;
+mod gap;
 mod slots;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use skep_model::task::{Task, TaskState};
 use skep_store::View;
 
 pub(crate) use self::attempt::{Attempt, has_ended_early, has_ended_well, has_failed, monitor, patience};
+pub use self::gap::Gap;
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 
 /// The numbers of `docker service ls`, as in swarmkit's `ListServiceStatuses`.

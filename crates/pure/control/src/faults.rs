@@ -34,9 +34,20 @@ pub(crate) struct Isolation {
     skipped: BTreeSet<Part>,
     current: RefCell<Option<Part>>,
     faults: RefCell<BTreeSet<Fault>>,
+    /// Once this is true, all further parts are left out.
+    is_abandoned: Option<Box<dyn Fn() -> bool>>,
 }
 
 impl Isolation {
+    /// For decisions that nobody may wait for any more. A single one can take minutes.
+    pub(crate) fn until(is_abandoned: impl Fn() -> bool + 'static) -> Rc<Self> {
+        Rc::new(Self { is_abandoned: Some(Box::new(is_abandoned)), ..Self::default() })
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.as_ref().is_some_and(|is_abandoned| is_abandoned())
+    }
+
     /// Runs `decide` until it passes without a panic.
     pub(crate) fn decide(view: &View, mut decide: impl FnMut(&Rc<Self>) -> Decision) -> Decision {
         let (mut skipped, mut faults) = (BTreeSet::new(), BTreeSet::new());
@@ -69,7 +80,8 @@ impl Isolation {
 
     pub(crate) fn skips(&self, view: &View, part: &Part) -> bool {
         let has_mounts = |id| view.service(id).is_none_or(|service| service.spec.task.mounts().next().is_some());
-        self.skipped.contains(part)
+        self.is_abandoned()
+            || self.skipped.contains(part)
             || matches!(part, Part::Service(id) if self.skipped.contains(&Part::Volumes) && has_mounts(id))
     }
 

@@ -25,7 +25,7 @@ pub(crate) fn tick_isolated(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> De
     Isolation::decide(view, |isolation| decide(view, dirty, ctx, isolation))
 }
 
-fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolation>) -> Decision {
+pub(crate) fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolation>) -> Decision {
     let mut plan = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     plan.part(Part::Step("the sign-outs"), |plan| resources::reconcile(plan, dirty));
     plan.part(Part::Step("the networks"), |plan| allocate::networks_and_nodes(plan, dirty));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_control::census::Gap;
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::overview::{Health, ServiceRow, Tone};
@@ -188,6 +189,9 @@ pub(crate) fn of_service(
             None if row.desired > 0 => health("running", Tone::Busy, "A run is under way."),
             None => health("scheduled", Tone::Good, "It waits for its next run."),
         };
+    }
+    if let Some(gap) = Gap::of(view, service) {
+        return health("needs attention", Tone::Warning, gap.to_string());
     }
     match service.spec.mode.is_job() {
         true if has_completed => health("completed", Tone::Good, ""),

@@ -216,7 +216,7 @@ impl StackAction {
         Ok((
             batch,
             Some(Promise {
-                plan: preview(view, after.read(), STACK, Default::default(), now, &|| false),
+                plan: preview(view, after.read(), STACK, Default::default(), now, || false),
                 is_undisturbed,
             }),
         ))

@@ -181,3 +181,38 @@ proptest! {
         check(&service, &before, &after);
     }
 }
+
+/// Returns what the plan, the list, `explain` and a second deploy say after a global service has got a new image.
+fn views_after_an_update(deploy: &Value, fate: Fate) -> [String; 4] {
+    let compose = |image| json!({"services": {"web": {"image": image, "deploy": deploy}}}).to_string();
+    let mut swarm = Swarm::new(2);
+    swarm.deploy(&compose("old"));
+    befall(&mut swarm, &[fate]);
+    let planned = swarm.plan(&compose("new")).services[0].problems.concat();
+    assert_eq!(swarm.deploy(&compose("new")), Outcome::Deployed);
+    let (view, now) = (swarm.view(), swarm.now);
+    let overview = listing(view, None, &Metrics::default(), Listed::Nothing, now);
+    let (_, row) = each(&overview.services).next().expect("the service is listed");
+    assert_eq!(row.health.tone, Tone::Warning);
+    let explained = explain_tasks(view, &the_service(&swarm), now);
+    assert!(!explained.as_asked);
+    let again = skep_monitor::stacks::progress::unchanged(view, STACK, now).expect("the deploy has ended");
+    [planned, format!("{:?}", row.health), format!("{explained:?}"), again.notes.concat()]
+}
+
+#[test]
+fn every_view_says_that_a_global_service_runs_nowhere() {
+    let deploy = json!({"mode": "global", "placement": {"constraints": ["node.hostname==node2"]}});
+    for fate in [Fate::Dies, Fate::IsDrained] {
+        for said in views_after_an_update(&deploy, fate) {
+            assert!(said.contains("runs nowhere") || said.contains("running on no node"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn every_view_names_a_paused_node_that_keeps_an_earlier_version() {
+    for said in views_after_an_update(&json!({"mode": "global"}), Fate::IsPaused) {
+        assert!(said.contains("paused nodes until they are active: node2"), "{said}");
+    }
+}

@@ -165,10 +165,10 @@ impl Swarm {
     }
 
     pub(crate) fn plan(&self, compose: &str) -> StackPlan {
-        self.plan_until(compose, &|| false)
+        self.plan_until(compose, || false)
     }
 
-    pub(crate) fn plan_until(&self, compose: &str, is_abandoned: &dyn Fn() -> bool) -> StackPlan {
+    pub(crate) fn plan_until(&self, compose: &str, is_abandoned: impl Fn() -> bool + 'static) -> StackPlan {
         let mut after = self.clone();
         let data = after.submit(compose, true).data;
         skep_control::preview::preview(self.view(), after.view(), STACK, data, self.now, is_abandoned)

@@ -108,10 +108,7 @@ fn endpoint(view: &View, service: &Service) -> Result<Endpoint, String> {
 
 /// A free address with its network's prefix length.
 pub(super) fn fresh(view: &View, network: &Network) -> Result<Ipv4Net, String> {
-    let exhausted = || format!("{} on network {}", address::EXHAUSTED, network.spec.name);
-    let address = address::next(view, network).ok_or_else(exhausted)?;
-    let prefix = network.allocation.as_ref().map_or(32, |a| a.subnet.prefix_len());
-    Ipv4Net::new(address, prefix).map_err(|error| error.to_string())
+    address::Pools::default().fresh(view, network)
 }
 
 /// Why a service has no endpoint yet, to be shown on its tasks. Empty if it has one.

@@ -9,6 +9,7 @@ use skep_model::service::Service;
 use skep_model::task::{NetworkAttachment, Task, TaskState};
 use skep_store::{Change, View};
 
+use super::address::Pools;
 use super::{fixed, service};
 use crate::faults::Part;
 use crate::plan::Plan;
@@ -21,16 +22,18 @@ pub(crate) fn tasks(plan: &mut Plan) {
         plan.view().waiting_tasks().filter(|t| t.status.state == TaskState::New).cloned().collect();
     // Looked up once per service, not once per task.
     let mut known: BTreeMap<ServiceId, Result<Vec<Arc<Network>>, String>> = BTreeMap::new();
+    let mut pools = Pools::default();
     for task in pending {
         let Some(service) = plan.view().service(&task.service_id).cloned() else { continue };
         plan.part(Part::Service(service.id.clone()), |plan| {
             let view = plan.view();
             let networks = known.entry(service.id.clone()).or_insert_with(|| networks(view, &service)).clone();
             let task_id = task.id.clone();
-            plan.push(match networks.and_then(|networks| attachments(plan, &task, &networks)) {
-                Ok(networks) => Change::AllocateTask { task_id, networks },
-                Err(error) => Change::SetTaskRemark { task_id, message: WAITING.into(), error },
-            });
+            match networks.and_then(|networks| attachments(plan, &task, &networks, &mut pools)) {
+                Ok(networks) => plan.push(Change::AllocateTask { task_id, networks }),
+                Err(error) if task.status.message == WAITING && task.status.error == error => {}
+                Err(error) => plan.push(Change::SetTaskRemark { task_id, message: WAITING.into(), error }),
+            }
         });
     }
 }
@@ -45,7 +48,12 @@ fn networks(view: &View, service: &Service) -> Result<Vec<Arc<Network>>, String>
     Ok(out)
 }
 
-fn attachments(plan: &Plan, task: &Task, networks: &[Arc<Network>]) -> Result<Vec<NetworkAttachment>, String> {
+fn attachments(
+    plan: &Plan,
+    task: &Task,
+    networks: &[Arc<Network>],
+    pools: &mut Pools,
+) -> Result<Vec<NetworkAttachment>, String> {
     let mut out: Vec<NetworkAttachment> = Vec::new();
     for network in networks {
         if out.iter().any(|a| a.network_id == network.id) {
@@ -59,7 +67,7 @@ fn attachments(plan: &Plan, task: &Task, networks: &[Arc<Network>]) -> Result<Ve
             network_id: network.id.clone(),
             address: match asked.and_then(|asked| asked.address) {
                 Some(address) => fixed::take(plan.view(), network, address)?,
-                None => service::fresh(plan.view(), network)?,
+                None => pools.fresh(plan.view(), network)?,
             },
             aliases: asked.map(|asked| asked.aliases.clone()).unwrap_or_default(),
         });

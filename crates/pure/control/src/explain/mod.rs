@@ -310,7 +310,7 @@ impl<'a> ServiceContext<'a> {
                     "the restart condition is on-failure".into()
                 }
                 _ if policy.max_attempts > 0 => format!(
-                    "{} are used up",
+                    "it has used up its {}",
                     count(usize::try_from(policy.max_attempts).unwrap_or(usize::MAX), "restart attempt")
                 ),
                 _ => "the update stopped there".to_owned(),

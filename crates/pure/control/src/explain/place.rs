@@ -13,7 +13,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
-use crate::census::Census;
+use crate::census::{Census, Gap};
 use crate::fit::{Check, Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
@@ -220,6 +220,9 @@ impl ServiceContext<'_> {
                 );
                 out.push(finding(Topic::Node, says, ""));
             }
+        }
+        if let Some(gap @ Gap::Paused(_)) = Gap::of(self.view, self.service) {
+            out.push(finding(Topic::Node, gap.to_string(), "Run `docker node update --availability active NODE`."));
         }
         // Nodes that take no tasks matter if a global service has none.
         if out.iter().any(|f| f.about == Topic::Placement) || self.service.spec.mode != Mode::Global {

@@ -24,7 +24,7 @@ pub fn preview(
     stack: &str,
     data: DataPlan,
     now: Timestamp,
-    is_abandoned: &dyn Fn() -> bool,
+    is_abandoned: impl Fn() -> bool + 'static,
 ) -> StackPlan {
     let wanted_in = |view: &View| view.get::<Stack>(stack).map_or(0, |stored| stored.spec.wanted);
     let mut plan = StackPlan { stack: stack.to_owned(), data, ..StackPlan::default() };

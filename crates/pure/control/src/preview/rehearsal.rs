@@ -11,10 +11,12 @@ use skep_model::{STACK_LABEL, TaskId, Timestamp};
 use skep_store::{Batch, Change, Object, Store, View};
 
 use super::moves;
+use crate::census::Gap;
 use crate::ctx::{Ctx, SeededIds};
 use crate::dirty::Dirty;
+use crate::faults::Isolation;
 use crate::stacks::{Step, progress, service_of};
-use crate::tick::tick;
+use crate::tick::decide;
 use crate::timers::Timers;
 
 /// Limit of the leader's decisions in one rehearsal. A rolling update takes about three for each task.
@@ -37,7 +39,7 @@ pub(super) fn run(
     stack: &str,
     now: Timestamp,
     plans: &mut [ServicePlan],
-    is_abandoned: &dyn Fn() -> bool,
+    is_abandoned: impl Fn() -> bool + 'static,
 ) -> View {
     let own_tasks = after.tasks().filter(|task| is_of(stack, task));
     let changed = own_tasks.map(|task| task.id.clone()).collect();
@@ -49,13 +51,14 @@ pub(super) fn run(
     rehearsal.starts.clear();
     rehearsal.skip_fetching();
     let mut timers = Timers::default();
+    let isolation = Isolation::until(is_abandoned);
     for _ in 0..MAX_DECISIONS {
-        if is_abandoned() {
-            break;
-        }
         let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
         let dirty = rehearsal.dirty.take();
-        let decision = tick(rehearsal.store.read(), &dirty, &mut ctx);
+        let decision = decide(rehearsal.store.read(), &dirty, &mut ctx, &isolation);
+        if isolation.is_abandoned() {
+            return rehearsal.store.view();
+        }
         timers.update(&decision.timers, &dirty);
         let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
         for (plan, has_served) in plans.iter_mut().zip(&served) {
@@ -167,8 +170,11 @@ impl Rehearsal<'_> {
         };
         plan.stops = old.filter(|task| task.is_live() && is_stopped(task)).map(|task| task.slot_name()).collect();
         plan.stops.sort();
-        let waiting = view.waiting_tasks().filter(|task| task.service_name == plan.name && task.is_wanted());
+        let Some(service) = service_of(view, self.stack, &plan.name) else { return };
+        let tasks = view.tasks_of_service(&service.id);
+        let waiting = tasks.filter(|task| task.is_wanted() && task.status.state < TaskState::Assigned);
         let reasons = BTreeSet::from_iter(waiting.map(|task| &task.status.error).filter(|error| !error.is_empty()));
         plan.problems = reasons.into_iter().cloned().collect();
+        plan.problems.extend(Gap::of(view, service).map(|gap| gap.to_string()));
     }
 }

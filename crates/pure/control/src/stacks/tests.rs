@@ -140,7 +140,7 @@ impl World {
         let mut scratch = Store::from(self.view().clone());
         let batch = Batch::new(self.now, admitted(self.view(), content, false));
         scratch.apply(self.view().index() + 1, 1, &batch).unwrap();
-        preview(self.view(), scratch.read(), STACK, Default::default(), self.now, &|| false)
+        preview(self.view(), scratch.read(), STACK, Default::default(), self.now, || false)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use skep_control::census::Gap;
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
 use skep_model::explain::{Finding, Topic};
@@ -243,13 +244,16 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
         let reason = explained.findings.first().map_or("", |finding| &finding.says);
         format!("{} {reason}", explained.summary).trim_end().to_owned()
     }));
+    let gap = |service: &Service| Some(format!("{}: {}", service.spec.name, Gap::of(view, service)?));
+    let gaps = Vec::from_iter(view.services_of(name).filter_map(|service| gap(service)));
     let (outcome, exit_code) = match notes.is_empty() {
+        true if !gaps.is_empty() => (health("unchanged", Tone::Warning, "Nothing has changed."), DEPLOYED),
         true => (health("unchanged", Tone::Good, "Nothing has changed, and all services are healthy."), DEPLOYED),
         false => {
             (health("unhealthy", Tone::Bad, "Nothing has changed, but not all services are healthy."), NOT_HEALTHY)
         }
     };
-    Some(DeployEnd { outcome, exit_code, notes })
+    Some(DeployEnd { outcome, exit_code, notes: [notes, gaps].concat() })
 }
 
 /// Returns the progress of a deployed revision while it is not known that every host routes to its tasks.

@@ -14,6 +14,7 @@ use skep_model::secret::SecretBytes;
 use skep_model::shipped::fits_a_config;
 use skep_model::stack::plan::StackPlan;
 use skep_model::stack::wish::{ArchiveWish, StackWish};
+use skep_outbound::retry::{PATIENCE, patiently};
 use skep_store::{Batch, Format, Store};
 use tokio_util::sync::CancellationToken;
 
@@ -21,12 +22,11 @@ use super::{Node, registry_auth};
 use crate::boxed;
 use crate::clock::now;
 use crate::denial::node_error;
-use crate::image_retry::patiently;
 
 /// Time limit for looking up one image. A deploy is refused after it, so it is longer than that of a single service.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);
-/// Time within which a look-up begins again while the registry or a node is busy.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(30);
+/// After this time a look-up is begun a second time beside the first, whose request a registry may have lost.
+const SECOND_LOOKUP_AFTER: Duration = Duration::from_secs(25);
 const PARALLEL_LOOKUPS: usize = 16;
 
 /// The answer to a deploy or a rollback. The leader rolls the revision out afterwards.
@@ -151,7 +151,7 @@ impl Node {
         let _on_drop = abandoned.clone().drop_guard();
         let is_abandoned = move || abandoned.is_cancelled();
         let preview =
-            move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now(), &is_abandoned);
+            move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now(), is_abandoned);
         let plan = tokio::task::spawn_blocking(preview).await;
         let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
         plan.data.check().map_err(NodeError::BadRequest)?;
@@ -172,7 +172,17 @@ impl Node {
         credentials: Option<SecretBytes>,
     ) -> (ImageQuery, std::result::Result<FoundImage, MissingImage>) {
         let ask = || self.look_up_image(&query.image, registry_auth(credentials.as_ref()), query.is_on_nodes);
-        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, patiently(LOOKUP_PATIENCE, ask)).await {
+        let second = async {
+            tokio::time::sleep(SECOND_LOOKUP_AFTER).await;
+            ask().await
+        };
+        let either = async {
+            tokio::select! {
+                first = patiently(PATIENCE, ImageError::is_temporary, ask) => first,
+                Ok(found) = second => Ok(found),
+            }
+        };
+        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, either).await {
             Ok(Ok(found)) => Ok(FoundImage { digest: found.digest, volumes: found.volumes }),
             Ok(Err(ImageError::Unavailable(reason))) => Err(MissingImage::Unavailable(reason)),
             Ok(Err(error)) => Err(MissingImage::NotFound(error.to_string())),

@@ -144,13 +144,17 @@ fn variables_of_one_service() {
     );
 }
 
+/// All tasks are made in one decision.
 #[test]
-fn a_plan_ends_when_nobody_waits_for_it() {
-    let decisions = Cell::new(0);
-    let is_abandoned = || decisions.replace(decisions.get() + 1) >= 3;
-    let plan = Swarm::new(1).plan_until(&with_room(chain(20)), &is_abandoned);
-    assert_eq!(decisions.get(), 4);
-    assert!(plan.services.last().is_some_and(|service| service.starts.is_empty()));
+fn a_plan_ends_within_a_decision_when_nobody_waits_for_it() {
+    let services = named("s", 20, |_| json!({"image": "app", "deploy": {"replicas": 200}}));
+    let (swarm, compose) = (Swarm::new(1), with_room(json!({"services": services})));
+    let [whole, abandoned] = [u32::MAX, 30].map(|patience| {
+        let asked = Cell::new(0);
+        let is_abandoned = move || asked.replace(asked.get() + 1) >= patience;
+        allocation_counter::measure(|| drop(swarm.plan_until(&compose, is_abandoned))).count_total
+    });
+    assert!(abandoned < whole / 10, "{abandoned} of {whole}");
 }
 
 /// Returns how many times the work of `change` grows, from 50 to 500 other services with four tasks each.
