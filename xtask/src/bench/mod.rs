@@ -23,6 +23,7 @@ mod lab;
 mod network;
 mod overlays;
 mod plots;
+mod programs;
 mod scale;
 mod scheduler;
 mod services;
@@ -198,6 +199,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if parts == [Part::Scheduler] {
         return scheduler::measure();
     }
+    programs::check(&parts, &std::env::var("PATH")?)?;
     let (skep, tar) = (skep_binary()?, ImageTar::make()?);
     if let Some(other) = &options.against {
         let (mut ours, mut theirs) = (Figures::new(), Figures::new());

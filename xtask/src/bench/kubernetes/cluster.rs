@@ -10,6 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::bench::lab::Lab;
+use crate::bench::programs;
 use crate::bench::services::{IMAGE, ImageTar, SKEP_PROCESSES, memory_mib};
 
 const LAB: &str = "kube";
@@ -39,8 +40,7 @@ fn search_path() -> anyhow::Result<String> {
 
 pub(super) fn missing_peer_programs() -> anyhow::Result<Vec<&'static str>> {
     let path = search_path()?;
-    let is_missing = |program: &&str| !std::env::split_paths(&path).any(|folder| folder.join(program).exists());
-    Ok(PEER_PROGRAMS.split(' ').filter(is_missing).collect())
+    Ok(PEER_PROGRAMS.split(' ').filter(|program| !programs::is_in(&path, program)).collect())
 }
 
 impl<'a> Cluster<'a> {
