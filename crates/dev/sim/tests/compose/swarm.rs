@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_access::kubernetes::User;
-use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, Reply, admit};
+use skep_access::{
+    Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken, Reply, TargetContent, admit,
+};
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
 use skep_control::{Ctx, Decision, Dirty, IdSource, SeededIds, Timers, membership, tick};
@@ -103,9 +105,10 @@ impl Swarm {
         events.iter().for_each(|event| self.dirty.mark(event));
     }
 
-    /// Loads a Compose file and takes it through the door.
+    /// Loads a Compose file, which has `password.txt` beside it, and takes it through the door.
     fn submit(&mut self, compose: &str, is_plan: bool) -> Reply {
-        let files = MemoryFiles::new().with_file("/shop/compose.yaml", compose);
+        let files =
+            MemoryFiles::new().with_file("/shop/compose.yaml", compose).with_file("/shop/password.txt", "honey");
         let options = Options { working_directory: "/shop".to_owned(), ..Options::default() };
         let request = skep_translate::Request { options, ..Default::default() };
         let (_, translation) = skep_translate::collect(&files, &request).expect("the file is valid");
@@ -139,8 +142,9 @@ impl Swarm {
         self.settle();
     }
 
-    fn write(&mut self, intent: &Intent, is_plan: bool) -> Reply {
+    pub(crate) fn write(&mut self, intent: &Intent, is_plan: bool) -> Reply {
         let mut facts = Facts { now: self.now, is_plan, proxy_ports: Some(Default::default()), ..Facts::default() };
+        facts.target_content = Some(TargetContent::New);
         loop {
             facts.id = self.ids.next_id();
             match admit(self.view(), &Caller::OWNER, intent, &facts) {
@@ -158,6 +162,9 @@ impl Swarm {
                 }
                 Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
                     facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
+                }
+                Err(Denied::Lacks(Errand::MakeJoinToken { .. })) => {
+                    facts.join_token = Some(NewJoinToken { text: "token".into(), secret_digest: facts.id.to_string() });
                 }
                 Err(denied) => panic!("{denied:?}"),
             }

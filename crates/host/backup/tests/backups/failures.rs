@@ -248,3 +248,17 @@ fn nothing_is_pruned_while_restic_backs_up() {
     assert_eq!(files_in(&fixture.path("target").join(NAME).join("tmp")), [] as [PathBuf; 0]);
     fixture.check_by_restic();
 }
+
+/// The volume's own folder is the first.
+#[test]
+fn folders_are_saved_and_restored_256_deep_and_no_deeper() {
+    let fixture = Fixture::new();
+    let deepest = fixture.path("volume").join("a/".repeat(255));
+    fs::create_dir_all(&deepest).unwrap();
+    fs::write(deepest.join("file"), "text").unwrap();
+    let snapshot = fixture.back_up_live().unwrap();
+    let restored = fixture.restore(&snapshot, "restored").unwrap();
+    assert_eq!(fs::read_to_string(restored.join("a/".repeat(255)).join("file")).unwrap(), "text");
+    fs::create_dir(deepest.join("a")).unwrap();
+    assert_fails(fixture.back_up_live(), ErrorKind::Source, "nested more than 256 deep");
+}

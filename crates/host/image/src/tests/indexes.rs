@@ -120,3 +120,16 @@ async fn imports_are_for_linux_and_lists_take_the_earliest_until() {
     };
     assert_eq!([listed(["2200-01-01", "2201-01-01"]), listed(["2200-01-01", "2001-01-01"])], [1, 0]);
 }
+
+#[test]
+fn an_image_is_found_in_the_32nd_manifest_and_no_later() {
+    let find = |manifests: usize| {
+        let mut blobs = Blobs::default();
+        let image = blobs.image(&host_platform().architecture);
+        let top = (1..manifests).fold(image, |inner, _| blobs.index(&[inner]));
+        let top: Digest = top["digest"].as_str().unwrap().parse().unwrap();
+        crate::blobs_of_image(&top, &|digest| blobs.0.get(&digest.to_string()).cloned().map(String::into_bytes))
+    };
+    assert!(find(32).unwrap().is_some());
+    assert!(find(33).unwrap_err().to_string().contains("the first 32 manifests"));
+}

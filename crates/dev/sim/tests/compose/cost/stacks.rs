@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use serde_json::{Value, json};
+use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
 use skep_model::stack::Outcome;
 
 use super::{MAX_GROWTH, growth_of, named};
@@ -11,8 +12,8 @@ use crate::swarm::Swarm;
 const MAX_SERVICES: usize = 500;
 /// The most that a host reports.
 const MAX_VOLUMES: usize = skep_model::volume::MAX_REPORTED;
-/// With its network, the stack has 2,000 objects.
-const MAX_CONFIGS: usize = 1999;
+/// With its default network, the stack has 2,000 objects.
+const MAX_OBJECTS: usize = 1999;
 
 /// Makes a Compose file of a size.
 type Compose = fn(usize) -> Value;
@@ -35,9 +36,9 @@ fn growth(work: fn(&mut Swarm, &str), limit: usize, compose: Compose) -> f64 {
 }
 
 #[track_caller]
-fn assert_plan_and_deploy_grow_at_most(bar: f64, limit: usize, compose: Compose) {
+fn assert_plan_and_deploy_are_linear(limit: usize, compose: Compose) {
     let growths = [plan, deploy].map(|work| growth(work, limit, compose));
-    assert!(growths.iter().all(|growth| *growth <= bar), "{growths:.1?}");
+    assert!(growths.iter().all(|growth| *growth <= MAX_GROWTH), "{growths:.1?}");
 }
 
 /// Gives the default network addresses for thousands of tasks.
@@ -53,7 +54,7 @@ fn chain(count: usize) -> Value {
 
 #[test]
 fn volumes_of_one_service() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, MAX_VOLUMES, |count| {
+    assert_plan_and_deploy_are_linear(MAX_VOLUMES, |count| {
         let mounts = Vec::from_iter((0..count).map(|number| format!("v{number}:/v{number}")));
         json!({"services": {"web": {"image": "app", "volumes": mounts}}, "volumes": named("v", count, |_| json!({}))})
     });
@@ -61,8 +62,7 @@ fn volumes_of_one_service() {
 
 #[test]
 fn services() {
-    assert_plan_and_deploy_grow_at_most(
-        MAX_GROWTH,
+    assert_plan_and_deploy_are_linear(
         MAX_SERVICES,
         |count| json!({"services": named("s", count, |_| json!({"image": "app"}))}),
     );
@@ -70,7 +70,7 @@ fn services() {
 
 #[test]
 fn services_with_a_volume_each() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, MAX_SERVICES, |count| {
+    assert_plan_and_deploy_are_linear(MAX_SERVICES, |count| {
         let service = |number| json!({"image": "app", "volumes": [format!("v{number}:/data")]});
         json!({"services": named("s", count, service), "volumes": named("v", count, |_| json!({}))})
     });
@@ -78,7 +78,7 @@ fn services_with_a_volume_each() {
 
 #[test]
 fn services_that_share_a_volume() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, MAX_SERVICES, |count| {
+    assert_plan_and_deploy_are_linear(MAX_SERVICES, |count| {
         let service = |number| json!({"image": format!("app{number}"), "volumes": ["uploads:/data"]});
         json!({"services": named("s", count, service), "volumes": {"uploads": {}}})
     });
@@ -93,26 +93,40 @@ fn the_plan_of_services_in_a_chain() {
 
 #[test]
 fn replicas() {
-    assert_plan_and_deploy_grow_at_most(
-        MAX_GROWTH,
+    assert_plan_and_deploy_are_linear(
         3000,
         |count| json!({"services": {"web": {"image": "app", "deploy": {"replicas": count}}}}),
     );
 }
 
-/// A log entry takes 200 of them, and the whole deploy is checked again before each entry. So the bar is wider.
 #[test]
 fn configs_of_one_service() {
-    assert_plan_and_deploy_grow_at_most(2.0 * MAX_GROWTH, MAX_CONFIGS, |count| {
+    assert_plan_and_deploy_are_linear(MAX_OBJECTS, |count| {
         let configs = named("c", count, |number| json!({"content": number.to_string()}));
         json!({"services": {"web": {"image": "app", "configs": Vec::from_iter(configs.keys())}}, "configs": configs})
+    });
+}
+
+#[test]
+fn secrets_of_one_service() {
+    assert_plan_and_deploy_are_linear(MAX_OBJECTS, |count| {
+        let secrets = named("s", count, |_| json!({"file": "password.txt"}));
+        json!({"services": {"web": {"image": "app", "secrets": Vec::from_iter(secrets.keys())}}, "secrets": secrets})
+    });
+}
+
+#[test]
+fn networks_of_one_service() {
+    assert_plan_and_deploy_are_linear(MAX_OBJECTS + 1, |count| {
+        let networks = named("n", count, |_| json!({}));
+        json!({"services": {"web": {"image": "app", "networks": networks}}, "networks": networks})
     });
 }
 
 /// So many nearly fill a revision.
 #[test]
 fn networks_of_services() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, 250, |count| {
+    assert_plan_and_deploy_are_linear(250, |count| {
         let service = |number: usize| json!({"image": "app", "networks": ["default", format!("n{number}")]});
         json!({"services": named("s", count, service), "networks": named("n", count, |_| json!({}))})
     });
@@ -120,7 +134,7 @@ fn networks_of_services() {
 
 #[test]
 fn routes_of_services() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, MAX_SERVICES, |count| {
+    assert_plan_and_deploy_are_linear(MAX_SERVICES, |count| {
         let labels = |number: usize| json!({"skep.http": format!("s{number}.test"), "skep.http.port": "80"});
         json!({"services": named("s", count, |number| json!({"image": "app", "deploy": {"labels": labels(number)}}))})
     });
@@ -128,17 +142,33 @@ fn routes_of_services() {
 
 #[test]
 fn published_ports_of_one_service() {
-    assert_plan_and_deploy_grow_at_most(MAX_GROWTH, 2000, |count| {
+    assert_plan_and_deploy_are_linear(2000, |count| {
         let ports = Vec::from_iter((10_000..10_000 + count).map(|port| format!("{port}:{port}")));
         json!({"services": {"web": {"image": "app", "ports": ports}}})
     });
 }
 
+#[test]
+fn automatic_ports_of_one_service() {
+    assert_plan_and_deploy_are_linear(
+        (AUTO_PORT_FIRST..=AUTO_PORT_LAST).len(),
+        |count| json!({"services": {"web": {"image": "app", "ports": Vec::from_iter(1..=count)}}}),
+    );
+}
+
+/// The ingress network has 253 addresses: one for each node, and two for each of these services.
+#[test]
+fn services_with_an_automatic_port_each() {
+    assert_plan_and_deploy_are_linear(
+        125,
+        |count| json!({"services": named("s", count, |_| json!({"image": "app", "ports": [80]}))}),
+    );
+}
+
 /// With the Compose file, they nearly fill a revision.
 #[test]
 fn variables_of_one_service() {
-    assert_plan_and_deploy_grow_at_most(
-        MAX_GROWTH,
+    assert_plan_and_deploy_are_linear(
         20_000,
         |count| json!({"services": {"web": {"image": "app", "environment": named("V", count, |_| json!("1"))}}}),
     );
