@@ -21,9 +21,12 @@ pub enum ImageError {
     /// The registry has refused the credentials.
     #[error("{0}")]
     Unauthorized(String),
-    /// The registry could not be reached, or its answer was invalid.
+    /// The registry's name, certificate or answer is invalid.
     #[error("{0}")]
     Registry(String),
+    /// No connection to the registry came about. It may be restarting, or its address may be wrong.
+    #[error("{0}")]
+    Unreachable(String),
     /// A registry or another node was too slow, broke off, or has said that it cannot serve now. The image may exist,
     /// and another try may get it.
     #[error("{0}")]
@@ -63,6 +66,12 @@ impl ImageError {
         matches!(self, Self::Unavailable(_))
     }
 
+    /// Whether another try may succeed. Deploys and builds repeat these, because nothing else would. A task does not
+    /// wait for an unreachable registry: its restart is the next try.
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::Unreachable(_))
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuchImage(_) | Self::NotFound(_) => ErrorKind::NotFound,
@@ -70,6 +79,7 @@ impl ImageError {
             Self::Conflict(_) => ErrorKind::Conflict,
             Self::Unauthorized(_) => ErrorKind::Forbidden,
             Self::Registry(_)
+            | Self::Unreachable(_)
             | Self::Unavailable(_)
             | Self::DigestMismatch { .. }
             | Self::DiffIdMismatch { .. }
@@ -85,7 +95,7 @@ impl ImageError {
 
     /// Whether the registry has given no verdict about the image: it was not reached, or has failed.
     pub fn is_without_verdict(&self) -> bool {
-        matches!(self, Self::Registry(_) | Self::Unavailable(_))
+        matches!(self, Self::Registry(_) | Self::Unreachable(_) | Self::Unavailable(_))
     }
 
     pub fn is_disk_full(&self) -> bool {

@@ -1,91 +1,159 @@
 //! The leader's loop that carries out the steps of [`skep_control::automation::images`].
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+mod registries;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::{Caller, Intent, Selection};
-use skep_control::automation::images::{Found, Step, after_look, backing_up, content, is_news, next, postponed};
-use skep_image::ImageError;
-use skep_model::automation::images::ImageUpdates;
+use skep_control::automation::images::{Step, after_look, after_outage, backing_up, next, postponed, retry_at};
 use skep_model::error::sentence;
 use skep_model::reference::Reference;
 use skep_model::service::Service;
 use skep_model::{ErrorKind, ServiceId, Timestamp};
-use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit, registry_auth};
+use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;
 use skep_store::View;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
 
+use self::registries::{Failure, Registries};
 use crate::boxed;
 
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time for all pages of a list of tags. The other services wait meanwhile.
-const TAGS_TIMEOUT: Duration = Duration::from_mins(10);
+/// Number of repositories that are asked at a time.
+const PARALLEL_LOOKS: usize = 8;
 
 /// Never returns.
 #[boxed]
 pub async fn update_images(node: Node) {
     let loops = node.loops().clone();
-    loops.drive(LoopSpec::named("image-updates"), Box::new(move || Box::new(Updater(node.clone())))).await;
+    let make = move || -> Box<dyn LeaderLoop> {
+        Box::new(Updater { node: node.clone(), looks: JoinSet::new(), asked: BTreeSet::new(), retries: Retries::new() })
+    };
+    loops.drive(LoopSpec::named("image-updates"), Box::new(make)).await;
 }
 
-struct Updater(Node);
+/// The earliest time of the next look, for the services whose last one has failed.
+type Retries = BTreeMap<ServiceId, Timestamp>;
+
+/// The services whose look is due, with its due time, by their image's repository.
+type DueLooks = BTreeMap<String, Vec<(ServiceId, Timestamp)>>;
+
+struct Updater {
+    node: Node,
+    /// A task for each repository, so that a slow one delays no other. It ends with the repository's name.
+    looks: JoinSet<(String, Retries)>,
+    /// The repositories that have such a task.
+    asked: BTreeSet<String>,
+    retries: Retries,
+}
 
 #[boxed]
 impl LeaderLoop for Updater {
     /// Takes each service one step further.
     async fn step(&mut self, view: View, handle: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
-        let node = &self.0;
-        let mut registries =
-            Registries { node, tags: BTreeMap::new(), digests: BTreeMap::new(), manifests: BTreeMap::new() };
         let began = now();
-        let (mut times, mut failure) = (Vec::new(), None);
+        self.retries.retain(|_, at| *at > began);
+        let (mut times, mut looks, mut failure) = (Vec::new(), DueLooks::new(), None);
         for service in Vec::from_iter(view.services().cloned()) {
             let subject = || format!("service {}", service.spec.name);
-            match handle.isolate(subject, advance(&mut registries, &service.id, began)).await {
+            match handle.isolate(subject, self.advance(&service.id, began, &mut looks)).await {
                 Some(Ok(due)) => times.extend(due),
                 Some(Err(error)) => failure = Some(error),
                 None => {}
             }
         }
+        // The longest wait comes first, so that short schedules cannot keep all places.
+        let mut looks = Vec::from_iter(looks);
+        looks.sort_by_key(|(_, services)| services.iter().map(|(_, due)| *due).min());
+        for (repository, services) in looks {
+            if self.asked.len() < PARALLEL_LOOKS && self.asked.insert(repository.clone()) {
+                self.looks.spawn(look_at_repository(self.node.clone(), handle.clone(), repository, services));
+            }
+        }
         failure.map_or(Ok(times.into_iter().min()), Err)
     }
-}
 
-/// Returns the time of the service's next step, unless a change will cause that.
-async fn advance(
-    registries: &mut Registries<'_>,
-    id: &ServiceId,
-    began: Timestamp,
-) -> Result<Option<Timestamp>, NodeError> {
-    // The steps of other services may have taken long.
-    let view = registries.node.view()?;
-    let Some(service) = view.service(id) else { return Ok(None) };
-    match next(&view, service, began) {
-        Step::Wait(until) => Ok(until),
-        step => {
-            let work = Box::pin(perform(registries, &view, service, step));
-            audit::by("image update".to_owned(), work).await.map(|()| None)
+    async fn work_ended(&mut self) {
+        let Some(ended) = self.looks.join_next().await else { return std::future::pending().await };
+        if let Ok((repository, retries)) = ended {
+            self.asked.remove(&repository);
+            self.retries.extend(retries);
         }
     }
 }
 
-async fn perform(registries: &mut Registries<'_>, view: &View, service: &Service, step: Step) -> Result<(), NodeError> {
-    let node = registries.node;
-    let refusal = match step {
-        Step::Wait(_) => return Ok(()),
-        Step::Write(change) => return node.write_status(change).await,
-        Step::Look { due } => {
-            let found = registries.look(view, service).await;
-            // The look takes long, and other features write to the same record.
-            let newer = node.view()?;
-            let [before, after] = [view, &newer].map(|view| view.automation(&service.id)?.image.as_ref());
-            return if before == after {
-                node.write_status(after_look(&newer, service, due, &found, now())).await
-            } else {
-                Ok(())
-            };
+impl Updater {
+    /// Returns the time of the service's next step, unless a change or the end of a look will cause that.
+    async fn advance(
+        &self,
+        id: &ServiceId,
+        began: Timestamp,
+        looks: &mut DueLooks,
+    ) -> Result<Option<Timestamp>, NodeError> {
+        // The steps of other services may have changed the state.
+        let view = self.node.view()?;
+        let Some(service) = view.service(id) else { return Ok(None) };
+        match next(&view, service, began) {
+            Step::Wait(until) => Ok(until),
+            Step::Look { .. } if self.retries.contains_key(id) => Ok(self.retries.get(id).copied()),
+            Step::Look { due } => {
+                let repository = service.spec.task.container.image.parse::<Reference>().map(|image| image.name());
+                looks.entry(repository.unwrap_or_default()).or_default().push((id.clone(), due));
+                Ok(None)
+            }
+            step => {
+                let work = Box::pin(perform(&self.node, &view, service, step));
+                audit::by("image update".to_owned(), work).await.map(|()| None)
+            }
         }
+    }
+}
+
+async fn look_at_repository(
+    node: Node,
+    handle: LoopHandle,
+    repository: String,
+    services: Vec<(ServiceId, Timestamp)>,
+) -> (String, Retries) {
+    let (mut registries, mut retries) = (Registries::new(&node), Retries::new());
+    for (id, due) in services {
+        let look = Box::pin(look(&node, &mut registries, &id, due));
+        let outcome = handle.isolate(|| format!("the image {repository}"), look).await;
+        if let Some(Err(error)) = &outcome {
+            handle.failed(&sentence(error));
+        }
+        if !matches!(outcome, Some(Ok(true))) {
+            retries.insert(id, retry_at(due, now()));
+        }
+    }
+    (repository, retries)
+}
+
+/// Asks the registry, and records the answer. Returns false after an outage.
+async fn look(node: &Node, registries: &mut Registries<'_>, id: &ServiceId, due: Timestamp) -> Result<bool, NodeError> {
+    let view = node.view()?;
+    let is_still_due = |service: &Service| matches!(next(&view, service, now()), Step::Look { .. });
+    let Some(service) = view.service(id).filter(|service| is_still_due(service)) else { return Ok(true) };
+    let found = registries.look(&view, service).await;
+    let has_answered = !matches!(found, Err(Failure::Outage(_)));
+    // The look takes long, and other features write to the same record.
+    let newer = node.view()?;
+    let [before, after] = [&view, &newer].map(|view| view.automation(id)?.image.as_ref());
+    if before == after {
+        let change = match found {
+            Ok(found) => after_look(&newer, service, due, &Ok(found), now()),
+            Err(Failure::Final(reason)) => after_look(&newer, service, due, &Err(reason), now()),
+            Err(Failure::Outage(reason)) => after_outage(&newer, service, due, reason, now()),
+        };
+        node.write_status(change).await?;
+    }
+    Ok(has_answered)
+}
+
+/// Takes a step that writes.
+async fn perform(node: &Node, view: &View, service: &Service, step: Step) -> Result<(), NodeError> {
+    let refusal = match step {
+        Step::Wait(_) | Step::Look { .. } => return Ok(()),
+        Step::Write(change) => return node.write_status(change).await,
         Step::BackUp(volumes) => match node.write(&Caller::OWNER, Intent::BackUp(Selection::Volumes(volumes))).await {
             Ok(run) => return node.write_status(backing_up(&node.view()?, service, run.id, now())).await,
             Err(error) => error,
@@ -101,82 +169,4 @@ async fn perform(registries: &mut Registries<'_>, view: &View, service: &Service
         ErrorKind::Unavailable | ErrorKind::Internal => Err(refusal),
         _ => node.write_status(postponed(view, service, &sentence(&refusal), now())).await,
     }
-}
-
-/// Answers by reference and credentials.
-type Answers<T> = BTreeMap<(Reference, Option<Vec<u8>>), Result<T, String>>;
-
-/// Asks each question once in a round, however many services have the image.
-struct Registries<'a> {
-    node: &'a Node,
-    tags: Answers<Vec<String>>,
-    digests: Answers<Option<String>>,
-    manifests: Answers<Vec<(String, String)>>,
-}
-
-impl Registries<'_> {
-    async fn look(&mut self, view: &View, service: &Service) -> Result<Found, String> {
-        let images = self.node.engine().images();
-        let container = &service.spec.task.container;
-        let auth = || registry_auth(container.pull_auth.as_ref());
-        let running = container.image.parse::<Reference>().map_err(|error| error.to_string())?;
-        let mut tag = running.tag_or_latest().ok_or("the image has no tag")?.to_owned();
-        let mut name = Reference { tag: None, digest: None, ..running.clone() };
-        if let Some(policy) = view.policy::<ImageUpdates>(&service.spec).filter(|policy| policy.tags.is_some()) {
-            let present = Reference { tag: Some(tag.clone()), ..name.clone() };
-            let newer = images.newer_tags_in_registry(&present, auth());
-            let offered = ask(&mut self.tags, service, &present, TAGS_TIMEOUT, newer).await?;
-            tag = policy.choose_tag(&tag, &offered).to_owned();
-        }
-        name.tag = Some(tag);
-        let head = async { Ok(images.digest_in_registry(&name, auth()).await?.map(|digest| digest.to_string())) };
-        name.digest = Some(
-            ask(&mut self.digests, service, &name, REGISTRY_TIMEOUT, head)
-                .await?
-                .ok_or("the image is built into skep")?,
-        );
-        let image = name.familiar();
-        if name.digest == running.digest || !is_news(view, service, &image) {
-            return Ok(Found { image, contents: None });
-        }
-        let offered =
-            ask(&mut self.manifests, service, &name, REGISTRY_TIMEOUT, images.manifests_in_registry(&name, auth()))
-                .await?;
-        // A running image without a digest, or one that the registry has deleted, counts as different.
-        let own = match running.digest {
-            Some(_) => ask(
-                &mut self.manifests,
-                service,
-                &running,
-                REGISTRY_TIMEOUT,
-                images.manifests_in_registry(&running, auth()),
-            )
-            .await
-            .ok(),
-            None => None,
-        };
-        Ok(Found {
-            image,
-            contents: Some([offered, own.unwrap_or_default()].map(|manifests| content(view, &manifests))),
-        })
-    }
-}
-
-async fn ask<T: Clone>(
-    known: &mut Answers<T>,
-    service: &Service,
-    name: &Reference,
-    limit: Duration,
-    question: impl Future<Output = Result<T, ImageError>>,
-) -> Result<T, String> {
-    let key = (name.clone(), service.spec.task.container.pull_auth.as_ref().map(|auth| auth.0.clone()));
-    if let Some(answer) = known.get(&key) {
-        return answer.clone();
-    }
-    let answer = match timeout(limit, question).await {
-        Ok(answer) => answer.map_err(|error| sentence(&error)),
-        Err(_) => Err(format!("{} did not answer within {} s", name.domain, limit.as_secs())),
-    };
-    known.insert(key, answer.clone());
-    answer
 }

@@ -27,6 +27,8 @@ use skep_store::{Change, View};
 const WINDOW: Duration = Duration::from_hours(1);
 /// A look within this time after its due time counts as made then, so that an age of one period takes one period.
 const PUNCTUAL: Duration = Duration::from_mins(1);
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LONGEST_RETRY: Duration = Duration::from_mins(10);
 const KEPT_REFUSALS: usize = 20;
 
 /// The next thing to do for a service.
@@ -35,7 +37,7 @@ pub enum Step {
     /// Nothing, until the View changes or this time comes.
     Wait(Option<Timestamp>),
     Write(Change),
-    /// Ask the registry, and write [`after_look`].
+    /// Ask the registry, and write [`after_look`] or [`after_outage`].
     Look {
         due: Timestamp,
     },
@@ -159,6 +161,23 @@ pub fn after_look(
         watch.outrun = 0;
         Some(format!("The nodes pull {name}, which has been known for {}.", in_words(age)))
     })
+}
+
+/// Records that the registry was busy or away. The look stays due for as long as its update may begin.
+pub fn after_outage(view: &View, service: &Service, due: Timestamp, reason: String, now: Timestamp) -> Change {
+    let is_scheduled = watch_of(view, service).is_some_and(|watch| watch.checked_at < due);
+    if !is_scheduled || retry_at(due, now).since(due) >= WINDOW {
+        return after_look(view, service, due, &Err(reason), now);
+    }
+    change(view, service, now, |watch| {
+        watch.error = format!("{reason:.300}");
+        None
+    })
+}
+
+/// The earliest time for another look after one that has failed. The pauses double.
+pub fn retry_at(due: Timestamp, now: Timestamp) -> Timestamp {
+    now.plus(now.since(due).clamp(FIRST_RETRY, LONGEST_RETRY))
 }
 
 /// Returns whether there is a new candidate.

@@ -1,7 +1,7 @@
 //! The steps of an image update. The tests play the registry and the leader's loop.
 
 use super::*;
-use crate::automation::images::{Found, Step, after_look, content, is_news, next};
+use crate::automation::images::{Found, Step, after_look, after_outage, content, is_news, next};
 
 pub(crate) const HOURLY: &str = "skep.image.update=0 * * * *";
 
@@ -60,6 +60,20 @@ fn the_age_of_an_image_counts_from_its_first_sight_and_other_platforms_do_not_co
         assert_eq!(world.after_hours(hours, &id, newest), pushed(running), "{newest}");
     }
     assert!(world.last_note(&id).starts_with("Updated from"));
+}
+
+#[test]
+fn an_outage_of_the_registry_at_the_due_time_does_not_cost_the_update() {
+    for (outage, running) in [(HOUR / 60, 20), (HOUR - HOUR / 60, 10)] {
+        let (mut world, id) = following("");
+        world.pass(HOUR / 2 + outage);
+        let view = world.store.view();
+        let service = view.service(&id).unwrap();
+        let Step::Look { due } = next(&view, service, world.now) else { panic!("a look is due") };
+        world.apply(vec![after_outage(&view, service, due, "503".into(), world.now)]);
+        world.follow_registry(&id, 20);
+        assert_eq!(world.view().service(&id).unwrap().spec.task.container.image, pushed(running));
+    }
 }
 
 #[test]
