@@ -1,4 +1,4 @@
-//! Passes the proxies and the private authorities to git.
+//! Passes the proxies and the private authorities to git, and tells its temporary failures from the others.
 
 use std::io;
 use std::path::Path;
@@ -24,7 +24,50 @@ pub fn git_environment(authorities: &Path) -> io::Result<Vec<(&'static str, Stri
     Ok(variables)
 }
 
+/// Whether git's error output says that the server was busy, slow or away. git passes on the texts of curl and ssh.
+pub fn git_may_succeed_later(errors: &str) -> bool {
+    const SIGNS: [&str; 11] = [
+        "Failed to connect",
+        "Connection refused",
+        "Connection reset",
+        "timed out",
+        "Operation too slow",
+        "Empty reply from server",
+        "transfer closed",
+        "non-properly terminated",
+        "unexpected disconnect",
+        "early EOF",
+        "Temporary failure",
+    ];
+    let status = errors.split_once("returned error: ").and_then(|(_, rest)| rest.get(..3)?.parse().ok());
+    match status {
+        Some(status) => crate::retry::is_temporary(status),
+        None => SIGNS.iter().any(|sign| errors.contains(sign)),
+    }
+}
+
 fn pem(certificate: &[u8]) -> String {
     let lines = certificate.chunks(PEM_LINE_BYTES).map(|line| base64::prelude::BASE64_STANDARD.encode(line) + "\n");
     format!("-----BEGIN CERTIFICATE-----\n{}-----END CERTIFICATE-----\n", String::from_iter(lines))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_server_is_told_from_a_missing_repository() {
+        for (said, may_succeed) in [
+            ("The requested URL returned error: 429", true),
+            ("The requested URL returned error: 503", true),
+            ("Recv failure: Connection reset by peer", true),
+            ("Failed to connect to git.test port 443 after 0 ms: Couldn't connect to server", true),
+            ("The requested URL returned error: 403; unexpected disconnect while reading", false),
+            ("The requested URL returned error: 404", false),
+            ("server certificate verification failed", false),
+        ] {
+            let errors = format!("unable to access 'https://git.test/r/': {said}");
+            assert_eq!(git_may_succeed_later(&errors), may_succeed, "{said}");
+        }
+    }
 }

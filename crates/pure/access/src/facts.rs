@@ -144,6 +144,8 @@ pub enum MissingImage {
     NotFound(String),
     /// A registry or a node was too slow or too busy to tell.
     Unavailable(String),
+    /// No node offers it, and its registry could not be asked.
+    WithoutRegistry(String),
 }
 
 #[derive(Clone, Debug, Default)]

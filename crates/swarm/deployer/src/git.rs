@@ -19,7 +19,8 @@ use skep_model::stack::git::{GitAddress, GitWish, Transport};
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
-use skep_outbound::retry::{PATIENCE, is_temporary, patiently};
+use skep_outbound::git_may_succeed_later;
+use skep_outbound::retry::{PATIENCE, patiently};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -166,9 +167,9 @@ impl Remote {
         command
     }
 
-    /// Runs a command that asks the server, and repeats it while that is busy.
+    /// Runs a command that asks the server, and repeats it while that is busy or away.
     async fn ask(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
-        let is_busy = |error: &GitError| matches!(error, GitError::Unreadable(text) if names_a_temporary_status(text));
+        let is_busy = |error: &GitError| matches!(error, GitError::Unreadable(text) if git_may_succeed_later(text));
         patiently(PATIENCE, is_busy, || self.run(arguments, limit)).await
     }
 
@@ -248,12 +249,6 @@ impl Remote {
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
         Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing })
     }
-}
-
-/// git passes on curl's text for an HTTP status.
-fn names_a_temporary_status(errors: &str) -> bool {
-    let status = errors.split_once("returned error: ").and_then(|(_, rest)| rest.get(..3)?.parse().ok());
-    status.is_some_and(is_temporary)
 }
 
 fn is_hash(text: &str) -> bool {
@@ -356,16 +351,6 @@ pub(crate) mod tests {
         let address = GitAddress::parse(address).unwrap();
         let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
         Remote::open(parent, &Role::Admin, &wish).await.unwrap()
-    }
-
-    #[test]
-    fn a_busy_server_is_told_from_a_missing_repository() {
-        let said =
-            |status| format!("unable to access 'https://git.test/r/': The requested URL returned error: {status}");
-        assert_eq!(
-            [429, 503, 403, 404].map(|status| names_a_temporary_status(&said(status))),
-            [true, true, false, false]
-        );
     }
 
     #[test]

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use skep_agent::spec::PullRequest;
 use skep_engine::{Engine, EngineEvent, EventKind};
+use skep_image::ImageError;
 use skep_model::images::{HostImages, ImageOrder, ImageState};
+use skep_outbound::retry::{PATIENCE, patiently};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -96,7 +99,9 @@ impl ImageKeeper {
 
 async fn fetch(executor: Arc<EngineExecutor>, request: PullRequest, attempt: u64, outcomes: mpsc::Sender<Outcome>) {
     let mut retry = FIRST_RETRY;
-    while let Err(error) = Box::pin(executor.get_image(&request)).await {
+    // A reported failure ends the deploy. The executor itself waits only for a registry that is busy.
+    let is_unreachable = |error: &ImageError| matches!(error, ImageError::Unreachable(_));
+    while let Err(error) = patiently(PATIENCE, is_unreachable, || executor.get_image(&request).boxed()).await {
         let reason = error.sentence();
         tracing::warn!(image = request.image, reason, "cannot get an image of a stack");
         let _ = outcomes.send((request.image.clone(), Some(ImageState::failed(attempt, &reason)))).await;

@@ -7,7 +7,7 @@ use skep_e2e::{Following, Lab, Registry, busybox_tar};
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
-/// Length of a daemon's stall. It is shorter than the time after which a slow node counts as down.
+/// Length of a stall or an outage. It is shorter than the time after which a slow node counts as down.
 const STALL: Duration = Duration::from_secs(5);
 
 fn compose(image: &str) -> String {
@@ -37,13 +37,19 @@ fn another_node_at_the_address_of_a_former_one_is_not_waited_for() {
     assert!(!refusal.contains("may have the image"), "{refusal}");
 }
 
-/// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
-fn with_a_busy_registry() -> Option<(Shell, Registry)> {
+/// The registry at `node1:5000` has the image `app`. The port 5001 is free for a proxy before it.
+fn with_a_registry() -> Option<(Shell, Registry)> {
     let flags = ["--insecure-registry", "node1:5000", "--insecure-registry", "node1:5001"];
     let shell = Shell::of(Lab::up(&[&["--managers", "1", "--workers", "0", "--"], &flags[..]].concat()))?;
     let registry = Registry::start(&shell.lab);
     shell.lab.docker_with_input(1, &["import", "-", "node1:5000/app"], &busybox_tar()).ok();
     shell.sh("docker push node1:5000/app; docker rmi node1:5000/app").ok();
+    Some((shell, registry))
+}
+
+/// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
+fn with_a_busy_registry() -> Option<(Shell, Registry)> {
+    let (shell, registry) = with_a_registry()?;
     // Each manifest fails more often than one request is repeated.
     let lines = [
         "bind :5001",
@@ -68,4 +74,18 @@ fn a_build_outlasts_a_registry_that_is_busy_with_its_base_image() {
     let Some((shell, _registry)) = with_a_busy_registry() else { return };
     shell.sh("echo 'FROM node1:5001/app' | docker build -q -").ok();
     shell.says("grep ' 503 ' busy.log", "/manifests/latest");
+}
+
+#[test]
+fn a_deploy_and_a_build_outlast_a_registry_that_restarts() {
+    let Some((shell, _registry)) = with_a_registry() else { return };
+    Project::new(&shell, "shop", &compose("node1:5001/app"));
+    let commands = [format!("cd shop; {DEPLOY}"), "echo 'FROM node1:5001/app' | docker build -q -".to_owned()];
+    let waiting = commands.map(|command| Following::start(shell.script(&command)));
+    std::thread::sleep(STALL);
+    shell.serve_haproxy(1, "restarted", &["bind :5001", "server registry 127.0.0.1:5000"]);
+    shell.soon("docker service ls", "1/1");
+    for mut command in waiting {
+        assert_eq!(command.await_end(), 0, "{}", command.seen());
+    }
 }

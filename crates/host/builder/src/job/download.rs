@@ -37,6 +37,20 @@ struct Version {
     etag: Option<String>,
 }
 
+impl Version {
+    /// Without a readable version, the file is downloaded again.
+    fn stored_in(directory: &Path) -> Self {
+        let stored = fs::read(directory.join(VERSION)).ok();
+        stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    }
+}
+
+/// Awaits the server's next bytes. A failure says nothing about the file, so it is temporary.
+async fn receive<T>(next: impl Future<Output = io::Result<T>>) -> Result<T> {
+    let received = timeout(READ_TIMEOUT, next).await.map_err(io::Error::from).flatten();
+    received.map_err(|error| BuildError { is_temporary: true, ..error.into() })
+}
+
 impl Job {
     /// Downloads `url`, and returns a directory that has it as the file `name`.
     pub(super) async fn download(self: &Arc<Self>, url: &str, name: &str, checksum: &str, task: &Task) -> Result<Disk> {
@@ -53,11 +67,12 @@ impl Job {
         let description = format!("download of {shown}");
         self.blocking(move |job| job.host.cache.keep_directory(&kept, cache::DOWNLOAD, &description, &|| Ok(())))
             .await?;
-        // Without a readable version, the file is downloaded again.
-        let stored = fs::read(slot.data().join(VERSION)).ok();
-        let mut version: Version = stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default();
+        let directory = slot.data();
+        let mut version = Version::stored_in(&directory);
         if checksum.is_empty() || checksum != version.digest {
-            let updated = self.update(url, &slot.data(), version, task).await;
+            // A broken download has removed the version, so each try reads it again.
+            let update = || self.update(url, &directory, Version::stored_in(&directory), task);
+            let updated = retry::patiently(retry::PATIENCE, |error: &BuildError| error.is_temporary, update).await;
             version = updated.map_err(|error| error.context(format!("failed to download {shown}")))?;
         }
         if !checksum.is_empty() && checksum != version.digest {
@@ -73,9 +88,8 @@ impl Job {
         if let Some(etag) = &known.etag {
             request = request.header(header::IF_NONE_MATCH, etag);
         }
-        let response = timeout(READ_TIMEOUT, retry::send(request)).await.map_err(io::Error::from);
-        let response = response.and_then(|response| response.map_err(|error| io::Error::other(error.without_url())));
-        let mut response = response.map_err(|error| BuildError { is_temporary: true, ..error.into() })?;
+        let sent = async { retry::send(request).await.map_err(|error| io::Error::other(error.without_url())) };
+        let mut response = receive(sent).await?;
         match response.status() {
             StatusCode::NOT_MODIFIED if known.etag.is_some() => return Ok(known),
             status if !status.is_success() => {
@@ -93,9 +107,7 @@ impl Job {
         let mut decoder = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
         let mut bytes = 0;
         let report = |bytes, is_done| task.report(Change::Transfer { name: "downloading".to_owned(), bytes, is_done });
-        while let Some(chunk) =
-            timeout(READ_TIMEOUT, response.chunk()).await.map_err(io::Error::from)?.map_err(io::Error::other)?
-        {
+        while let Some(chunk) = receive(async { response.chunk().await.map_err(io::Error::other) }).await? {
             if let Some(decoder) = &mut decoder {
                 for part in chunk.chunks(DECODING_STEP_BYTES) {
                     decoder.write_all(part)?;

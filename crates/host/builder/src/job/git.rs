@@ -10,9 +10,10 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use skep_build::source::{Git, without_credentials};
 use skep_build::step::Permissions;
 use skep_build::tree::{is_directory, resolve};
+use skep_outbound::retry::{PATIENCE, patiently};
 
 use super::Job;
-use crate::error::{Result, invalid};
+use crate::error::{BuildError, Result, invalid};
 use crate::files::Disk;
 use crate::progress::Task;
 
@@ -59,10 +60,17 @@ impl Repository {
         let output = child.wait_with_output().await?;
         group.0.take();
         let text = |bytes| without_credentials(String::from_utf8_lossy(bytes).trim());
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(invalid(format!("git {} failed: {}", arguments[0], text(&output.stderr)))),
+        if output.status.success() {
+            return Ok(text(&output.stdout));
         }
+        let errors = text(&output.stderr);
+        let is_temporary = skep_outbound::git_may_succeed_later(&errors);
+        Err(BuildError { is_temporary, ..invalid(format!("git {} failed: {errors}", arguments[0])) })
+    }
+
+    /// Runs a command that asks the server, and repeats it while that is busy or away.
+    async fn ask(&self, arguments: &[&str]) -> Result<String> {
+        patiently(PATIENCE, |error: &BuildError| error.is_temporary, || self.git(arguments)).await
     }
 
     /// Fetches and checks out the source's reference, and returns the commit's hash.
@@ -72,12 +80,15 @@ impl Repository {
         self.git(&["remote", "add", "origin", &source.remote]).await?;
         // Not every server sends a single commit, or one that is asked for by its hash.
         let mut fetched = "FETCH_HEAD";
-        if self.git(&["fetch", "--depth=1", "origin", reference]).await.is_err() {
+        if let Err(error) = self.ask(&["fetch", "--depth=1", "origin", reference]).await {
+            if error.is_temporary {
+                return Err(error);
+            }
             if reference.len() >= 7 && reference.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                self.git(&["fetch", "--tags", "origin"]).await?;
+                self.ask(&["fetch", "--tags", "origin"]).await?;
                 fetched = reference;
             } else {
-                self.git(&["fetch", "origin", reference]).await?;
+                self.ask(&["fetch", "origin", reference]).await?;
             }
         }
         self.git(&["checkout", "--quiet", "--detach", fetched]).await?;
@@ -88,7 +99,7 @@ impl Repository {
             return Err(invalid(format!("expected checksum to match {}, got {commit}", source.checksum)));
         }
         if !source.skips_submodules && self.directory.join(".gitmodules").is_file() {
-            self.git(&["submodule", "update", "--init", "--recursive"]).await?;
+            self.ask(&["submodule", "update", "--init", "--recursive"]).await?;
         }
         Ok(commit)
     }

@@ -81,7 +81,7 @@ impl Job {
             }
             let options = PullOptions { auth: self.login(&name.parse().map_err(invalid)?).await?, platform: None };
             let pull = || task.transfer(|progress| self.images().pull(name, options.clone(), progress));
-            let id = patiently(PATIENCE, ImageError::is_temporary, pull).await?;
+            let id = patiently(PATIENCE, ImageError::may_pass, pull).await?;
             self.snapshot(&self.images().raw_config(&id)?)
         };
         pull.await.map_err(|error| error.context(format!("failed to resolve source metadata for {name}")))
@@ -99,7 +99,7 @@ impl Job {
             });
             task.transfer(move |progress| self.images().pull_layers(reference, options, may_reuse, progress))
         };
-        let (config, layers) = patiently(PATIENCE, ImageError::is_temporary, pull).await?;
+        let (config, layers) = patiently(PATIENCE, ImageError::may_pass, pull).await?;
         self.blocking(move |job| {
             for layer in layers.layers().iter().cloned() {
                 let key = job.host.scoped(key::hash(&layer));

@@ -149,7 +149,13 @@ impl Session {
                 }
             }
         }
-        Err(failure.unwrap_or_else(|| ImageError::Registry("no registry endpoint".to_owned())))
+        // On a host without the internet, a mistyped name of a local image must not wait for Docker Hub.
+        let is_unseen_hub = reference.domain == "docker.io" && !settings.has_reached_hub.load(Ordering::Relaxed);
+        Err(match failure {
+            Some(ImageError::Unreachable(text)) if is_unseen_hub => ImageError::Registry(text),
+            Some(error) => error,
+            None => ImageError::Registry("no registry endpoint".to_owned()),
+        })
     }
 
     fn new(

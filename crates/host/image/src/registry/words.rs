@@ -9,6 +9,8 @@ use skep_model::error::sentence;
 
 use crate::ImageError;
 
+const NO_SUCH_HOST: &str = "no such host";
+
 /// An error in a response: `{"errors":[{"code":"DENIED","message":"…"}]}`.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Refusal {
@@ -107,10 +109,13 @@ fn status_text(status: u16) -> String {
 /// Returns the text of Go's `net/http` for a failed request: `Get "https://host/v2/": dial tcp …`.
 pub(crate) fn transport(method: &str, url: &str, error: &reqwest::Error) -> ImageError {
     let text = format!("{} \"{url}\": {}", verb(method), reason(url, error));
-    // A wrong name, a closed port or a bad certificate is an answer that will stay. So is the silence of a firewall.
-    let is_interrupted =
-        !error.is_connect() && !error.is_redirect() && !error.is_builder() && tls_error(error).is_none();
-    if is_interrupted { ImageError::Unavailable(text) } else { ImageError::Registry(text) }
+    if error.is_redirect() || error.is_builder() || tls_error(error).is_some() || text.ends_with(NO_SUCH_HOST) {
+        ImageError::Registry(text)
+    } else if error.is_connect() && !error.is_timeout() {
+        ImageError::Unreachable(text)
+    } else {
+        ImageError::Unavailable(text)
+    }
 }
 
 /// Returns the error for a registry that accepts the connection, but does not answer.
@@ -163,7 +168,7 @@ fn reason(url: &str, error: &reqwest::Error) -> String {
     // The resolver's error has no public type.
     if text.contains("dns error") || text.contains("failed to lookup address") {
         let has_no_answer = text.contains("Temporary failure");
-        let reason = if has_no_answer { "Temporary failure in name resolution" } else { "no such host" };
+        let reason = if has_no_answer { "Temporary failure in name resolution" } else { NO_SUCH_HOST };
         return format!("dial tcp: lookup {host}: {reason}");
     }
     let unverified = "tls: failed to verify certificate: x509: certificate";

@@ -178,13 +178,14 @@ impl Node {
         };
         let either = async {
             tokio::select! {
-                first = patiently(PATIENCE, ImageError::is_temporary, ask) => first,
+                first = patiently(PATIENCE, ImageError::may_pass, ask) => first,
                 Ok(found) = second => Ok(found),
             }
         };
         let found = match tokio::time::timeout(LOOKUP_TIMEOUT, either).await {
             Ok(Ok(found)) => Ok(FoundImage { digest: found.digest, volumes: found.volumes }),
             Ok(Err(ImageError::Unavailable(reason))) => Err(MissingImage::Unavailable(reason)),
+            Ok(Err(error)) if error.is_without_verdict() => Err(MissingImage::WithoutRegistry(error.to_string())),
             Ok(Err(error)) => Err(MissingImage::NotFound(error.to_string())),
             Err(_) => {
                 Err(MissingImage::Unavailable(format!("there was no answer within {} s", LOOKUP_TIMEOUT.as_secs())))

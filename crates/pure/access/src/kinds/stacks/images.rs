@@ -156,6 +156,11 @@ impl<'a> Pins<'a> {
                 "cannot look up the image {} now: {reason}. Nothing was changed; try again later",
                 query.image.familiar()
             ))),
+            Some(Err(MissingImage::WithoutRegistry(reason))) => Err(Denied::MissingImage(format!(
+                "cannot find the image {} on the nodes, and cannot ask its registry: {reason}. Check its name, and \
+                 that this manager reaches the registry",
+                query.image.familiar()
+            ))),
             Some(Err(MissingImage::NotFound(reason))) => Err(Denied::MissingImage(format!(
                 "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth",
                 query.image.familiar()
