@@ -14,13 +14,14 @@ use std::collections::BTreeSet;
 use skep_model::NodeId;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
-use skep_store::View;
+use skep_store::{SlotKey, View};
 
-pub(crate) use self::attempt::{Attempt, has_ended_early, has_ended_well, has_failed, monitor, patience};
+pub use self::attempt::has_failed;
+pub(crate) use self::attempt::{Attempt, has_ended_early, has_ended_well, monitor, patience};
 pub use self::gap::Gap;
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 
-/// The numbers of `docker service ls`, as in swarmkit's `ListServiceStatuses`.
+/// The numbers of `docker service ls`, as in swarmkit's `ListServiceStatuses`, and two that judge them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Census {
     /// Tasks that are up. A task that must stop, or whose node is lost, does not count (moby 31999).
@@ -29,6 +30,10 @@ pub struct Census {
     pub desired: u64,
     /// Completed tasks of a job's present run.
     pub completed: u64,
+    /// Slots of a service that is no job, whose task has exited as it was meant to.
+    pub exited: u64,
+    /// Desired tasks that neither run nor have exited as they were meant to.
+    pub missing: u64,
 }
 
 impl Census {
@@ -54,8 +59,26 @@ impl Census {
             Some(job) if has_record => job.succeeded,
             Some(_) | None => count(&|task| is_job && task.status.state == TaskState::Complete),
         };
-        Self { running: count(&|task| view.is_up(task)), desired, completed }
+        let running = count(&|task| view.is_up(task));
+        let exited = if is_job || timetable.is_some() { 0 } else { done_slots(view, service).len() as u64 };
+        // Docker goes on counting the replicas that have exited, but not such nodes.
+        let needed = if service.spec.mode == Mode::Global { desired } else { desired.saturating_sub(exited) };
+        Self { running, desired, completed, exited, missing: needed.saturating_sub(running) }
     }
+}
+
+/// The slots in which a task of the present template has ended well, and no other has followed it.
+pub(crate) fn done_slots(view: &View, service: &Service) -> BTreeSet<SlotKey> {
+    let kept = || view.tasks_of_service(&service.id).filter(|task| task.desired_state < TaskState::Remove);
+    let ended = kept().filter(|task| has_ended_well(service, task) && service.is_current(task));
+    let mut done = BTreeSet::from_iter(ended.filter_map(|task| SlotKey::of(task)));
+    if !done.is_empty() {
+        let followers = kept().filter(|task| task.is_live() && service.is_current(task) && !view.is_lost(task));
+        for key in followers.filter_map(|task| SlotKey::of(task)) {
+            done.remove(&key);
+        }
+    }
+    done
 }
 
 /// The nodes on which a task of a global service or job should run now. Those where it has done its work are left out.

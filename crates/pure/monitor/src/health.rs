@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_control::census::Gap;
+use skep_control::census::{Census, Gap};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::overview::{Health, ServiceRow, Tone};
@@ -135,12 +135,12 @@ pub(crate) fn is_held_by_user(service: &Service) -> bool {
     })
 }
 
-/// `row` has everything but the state. `completed` counts the tasks of a job.
+/// `row` has everything but the state.
 pub(crate) fn of_service(
     view: &View,
     service: &Service,
     row: &ServiceRow,
-    completed: u64,
+    census: Census,
     deploy: Option<&Deploy>,
 ) -> Health {
     if deploy.is_some_and(|deploy| deploy.is_removed) {
@@ -179,7 +179,7 @@ pub(crate) fn of_service(
         return state;
     }
     let has_completed = match service.spec.mode {
-        Mode::ReplicatedJob { total_completions, .. } => completed >= total_completions,
+        Mode::ReplicatedJob { total_completions, .. } => census.completed >= total_completions,
         _ => row.desired == 0,
     };
     let problem = row.automation.iter().map(|feature| &feature.problem).find(|problem| !problem.is_empty());
@@ -196,12 +196,15 @@ pub(crate) fn of_service(
     match service.spec.mode.is_job() {
         true if has_completed => health("completed", Tone::Good, ""),
         true => health("running", Tone::Busy, "The job has not completed yet."),
-        false if row.running < row.desired => health("starting", Tone::Busy, finding.unwrap_or_default()),
+        false if census.missing > 0 => health("starting", Tone::Busy, finding.unwrap_or_default()),
         false if update.is_some_and(|update| update.state == UpdateState::RollbackCompleted) => {
             health("rolled back", Tone::Warning, "Its last update was rolled back.")
         }
         false if problem.is_some() => health("needs attention", Tone::Warning, problem.cloned().unwrap_or_default()),
         false if view.scaled_count(service) == Some(0) => health("asleep", Tone::Good, "The next request wakes it."),
+        false if census.running == 0 && census.exited > 0 => {
+            health("exited", Tone::Idle, "Its tasks have exited with code 0, and the restart policy starts no others.")
+        }
         false if row.desired == 0 => health("stopped", Tone::Idle, "No task is wanted."),
         false => health("running", Tone::Good, ""),
     }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_control::census::Census;
+use skep_control::census::{Census, has_failed};
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
@@ -94,7 +94,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     // A failed run is a problem of the schedule, and has an alert of its own.
     let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
-    let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
+    let is_incomplete = failing || (!spec.mode.is_job() && counts.missing > 0);
     let owner = spec.workload.as_ref().map(|workload| &workload.object);
     let row = ServiceRow {
         name: spec.name.clone(),
@@ -111,7 +111,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         lacks_data,
         automation: skep_control::automation::describe(view, service),
     };
-    ServiceRow { health: health::of_service(view, service, &row, counts.completed, deploy), ..row }
+    ServiceRow { health: health::of_service(view, service, &row, counts, deploy), ..row }
 }
 
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.
@@ -121,6 +121,8 @@ fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Findi
         let in_place = current_tasks(view, service)
             .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, &failures.last, task)));
         let (_, error, task) = ended.chain(in_place).max_by_key(|(at, ..)| *at)?;
+        let has_exited = task.status.state == TaskState::Complete;
+        let error = if has_exited { "it exited with code 0, but is meant to keep running" } else { error };
         let says = format!("{} failed recently: {error}.", task_name(view, task));
         Some(Finding { about: Topic::Failing, says, advice: String::new() })
     })
@@ -133,7 +135,7 @@ fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item
 
 /// Failures of an earlier spec do not count.
 fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
-    current_tasks(view, service).filter(|task| task.status.state.is_failure() && service.is_current(task))
+    current_tasks(view, service).filter(|task| has_failed(service, task) && service.is_current(task))
 }
 
 /// Returns the slots whose tasks the rows of the volumes list as waiting.
@@ -155,12 +157,11 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
     let counts_in = |task: &&Task| task.slot.is_none_or(|slot| !excused.contains(&slot));
     let tasks = || current_tasks(view, service).filter(counts_in);
     let failed = || failed_tasks(view, service).filter(counts_in);
-    let fine = tasks().filter(|task| task.is_live() || task.status.state == TaskState::Complete).count();
-    let fine = (fine + excused.len()) as u64;
+    let live = (tasks().filter(|task| task.is_live() && !view.is_lost(task)).count() + excused.len()) as u64;
     let is_short = match service.spec.mode {
-        Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,
-        Mode::GlobalJob => fine < (counts.completed + counts.desired).max(1),
-        Mode::Replicated { .. } | Mode::Global => fine < counts.desired.max(1),
+        Mode::ReplicatedJob { total_completions, .. } => live == 0 && counts.completed < total_completions,
+        Mode::Replicated { .. } => live + counts.exited < counts.desired.max(1),
+        Mode::Global | Mode::GlobalJob => live < counts.desired || live + counts.completed + counts.exited == 0,
     };
     let has_given_up = is_short && failed().next().is_some();
     let keeps_restarting = |failures: &Failures| failures.count >= 2 && now.since(failures.last_at) < RECENT;

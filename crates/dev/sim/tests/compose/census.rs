@@ -40,13 +40,16 @@ fn services() -> impl Strategy<Value = Value> {
     let constraints =
         prop::sample::select(&["node.platform.os==linux", "node.role==manager", "node.hostname!=node3"][..]);
     let replicas = prop::option::of(0_u8..4);
-    (replicas, constraints, any::<bool>(), any::<bool>()).prop_map(|(replicas, constraint, has_address, restarts)| {
-        let mut service = json!({"image": "app", "restart": if restarts { "always" } else { "no" }});
+    let restart = prop::sample::select(&["always", "on-failure", "no"][..]);
+    let port = prop::option::of(any::<bool>());
+    (replicas, constraints, port, restart).prop_map(|(replicas, constraint, port, restart)| {
+        let mut service = json!({"image": "app", "restart": restart});
         service["deploy"] = match replicas {
             Some(replicas) => json!({"replicas": replicas}),
             None => json!({"mode": "global"}),
         };
         service["deploy"]["placement"] = json!({"constraints": [constraint]});
+        let Some(has_address) = port else { return service };
         // A port of one address cannot be shared by replicas.
         let port =
             if has_address && replicas <= Some(1) { format!("{}:8053:80", address(1)) } else { "8053:80".into() };
@@ -95,12 +98,13 @@ fn kubectl_counts(view: &View) -> (u64, u64) {
 fn assert_agreement(swarm: &Swarm) -> Census {
     let (view, now, service) = (swarm.view(), swarm.now, the_service(swarm));
     let census @ Census { running, desired, .. } = Census::of(view, &service);
-    let is_well = running == desired;
+    let is_well = census.missing == 0;
 
     let overview = listing(view, None, &Metrics::default(), Listed::Nothing, now);
     let (_, row) = each(&overview.services).next().expect("the service is listed");
     let is_green = matches!(row.health.tone, Tone::Good | Tone::Idle);
     assert_eq!((row.running, row.desired, is_green), (running, desired, is_well), "{row:?}");
+    assert_eq!(row.failing, !is_well, "nothing is starting in a swarm at rest: {row:?}");
 
     let explained = explain_tasks(view, &service, now);
     assert_eq!(explained.as_asked, is_well, "{explained:?}");
@@ -110,16 +114,16 @@ fn assert_agreement(swarm: &Swarm) -> Census {
     census
 }
 
-/// Lets the task on the first node fail, if there is one.
-fn crash_a_task(swarm: &mut Swarm) {
-    let status =
-        TaskStatus { state: TaskState::Failed, at: swarm.now, error: "exit 1".into(), ..TaskStatus::default() };
+/// Lets the task on the first node end, if there is one.
+fn end_a_task(swarm: &mut Swarm, state: TaskState) {
+    let error = if state == TaskState::Failed { "exit 1" } else { "" };
+    let status = TaskStatus { state, at: swarm.now, error: error.into(), ..TaskStatus::default() };
     let task = swarm.view().tasks_of_node(&node_id(1)).find(|task| task.is_live()).map(|task| task.id.clone());
     swarm.commit(vec![Change::SetTaskStatus(Vec::from_iter(task.map(|task_id| TaskReport { task_id, status })))]);
     swarm.rest();
 }
 
-fn check(service: &Value, before: &[Fate], after: &[Fate]) {
+fn check(service: &Value, before: &[Fate], after: &[Fate], end: TaskState) {
     let compose = json!({"services": {"web": service}}).to_string();
     let mut swarm = Swarm::new(NODES);
     befall(&mut swarm, before);
@@ -130,9 +134,9 @@ fn check(service: &Value, before: &[Fate], after: &[Fate]) {
     assert_eq!([planned, row.wanted, row.ready, census.running], [census.desired; 4]);
 
     befall(&mut swarm, after);
-    crash_a_task(&mut swarm);
+    end_a_task(&mut swarm, end);
     let census = assert_agreement(&swarm);
-    assert_eq!(is_healthy(swarm.view(), &the_service(&swarm)), census.running == census.desired);
+    assert_eq!(is_healthy(swarm.view(), &the_service(&swarm)), census.missing == 0);
 }
 
 #[test]
@@ -141,6 +145,7 @@ fn a_global_service_with_a_port_of_one_nodes_address_deploys() {
         &json!({"image": "app", "deploy": {"mode": "global"}, "ports": [format!("{}:8053:80", address(1))]}),
         &[],
         &[],
+        TaskState::Failed,
     );
 }
 
@@ -148,8 +153,18 @@ fn a_global_service_with_a_port_of_one_nodes_address_deploys() {
 fn a_global_service_whose_task_has_failed_for_good_on_one_node_is_not_green() {
     let mut swarm = Swarm::new(2);
     swarm.deploy("services: {web: {image: app, restart: 'no', deploy: {mode: global}}}");
-    crash_a_task(&mut swarm);
-    assert_eq!(assert_agreement(&swarm), Census { running: 1, desired: 2, completed: 0 });
+    end_a_task(&mut swarm, TaskState::Failed);
+    assert_eq!(assert_agreement(&swarm), Census { running: 1, desired: 2, completed: 0, exited: 0, missing: 1 });
+}
+
+#[test]
+fn the_exit_code_0_is_a_failure_of_a_server_and_the_end_of_a_one_shot() {
+    for (ports, exited, missing) in [("['80:80']", 0, 1), ("[]", 1, 0)] {
+        let mut swarm = Swarm::new(1);
+        swarm.deploy(&format!("services: {{web: {{image: app, restart: 'no', ports: {ports}}}}}"));
+        end_a_task(&mut swarm, TaskState::Complete);
+        assert_eq!(assert_agreement(&swarm), Census { running: 0, desired: 1, completed: 0, exited, missing });
+    }
 }
 
 #[test]
@@ -159,7 +174,10 @@ fn a_global_job_that_has_failed_on_one_node_is_failing() {
     swarm.deploy("services: {web: {image: app, deploy: {mode: global-job, restart_policy: {condition: none}}}}");
     let overview = listing(swarm.view(), None, &Metrics::default(), Listed::Nothing, swarm.now);
     assert!(each(&overview.services).all(|(_, row)| row.failing), "{:?}", overview.services);
-    assert_eq!(Census::of(swarm.view(), &the_service(&swarm)), Census { running: 0, desired: 1, completed: 2 });
+    assert_eq!(
+        Census::of(swarm.view(), &the_service(&swarm)),
+        Census { running: 0, desired: 1, completed: 2, exited: 0, missing: 1 }
+    );
 }
 
 #[test]
@@ -174,11 +192,16 @@ fn a_plan_has_every_task_of_a_slow_update_beside_a_quick_one() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn all_readers_agree_on_a_service_at_rest(service in services(), before in fates(), after in fates()) {
-        check(&service, &before, &after);
+    fn all_readers_agree_on_a_service_at_rest(
+        service in services(),
+        before in fates(),
+        after in fates(),
+        end in prop::sample::select(&[TaskState::Failed, TaskState::Complete][..]),
+    ) {
+        check(&service, &before, &after, end);
     }
 }
 

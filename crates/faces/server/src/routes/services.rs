@@ -93,7 +93,7 @@ fn to_docker(view: &View, service: &model::Service) -> Service {
 }
 
 fn status(view: &View, service: &model::Service) -> ServiceStatus {
-    let Census { running, desired, completed } = Census::of(view, service);
+    let Census { running, desired, completed, .. } = Census::of(view, service);
     ServiceStatus { running_tasks: running, desired_tasks: desired, completed_tasks: completed }
 }
 

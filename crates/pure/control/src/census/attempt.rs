@@ -53,7 +53,7 @@ pub(crate) fn has_ended_well(service: &Service, task: &Task) -> bool {
 }
 
 /// Whether the task has ended by itself, and not as its service is meant to.
-pub(crate) fn has_failed(service: &Service, task: &Task) -> bool {
+pub fn has_failed(service: &Service, task: &Task) -> bool {
     task.status.state.ended_by_itself() && !has_ended_well(service, task)
 }
 

@@ -161,6 +161,12 @@ impl<'a> ServiceContext<'a> {
         let name = self.name();
         let on = hosts(self.view, &running);
         let on = if on.is_empty() { String::new() } else { format!(", on {on}") };
+        let exited = usize::try_from(census.exited).unwrap_or(usize::MAX);
+        let on = match exited {
+            0 => on,
+            _ => format!("{on}; {} exited with code 0, and the restart policy starts no other", count(exited, "task")),
+        };
+        let is_whole = census.missing == 0 && busy <= wanted;
         match self.service.spec.mode {
             _ if self.view.timetable(&self.service.id).is_some() => {
                 (format!("{name}: scheduled, {} running{on}.", count(busy, "task")), true)
@@ -170,19 +176,17 @@ impl<'a> ServiceContext<'a> {
             }
             Mode::Replicated { replicas: 0 } => (format!("{name}: no replicas wanted."), busy == 0),
             Mode::Replicated { .. } => {
-                (format!("{name}: {busy} of {} running{on}.", count(wanted, "replica")), busy == wanted)
+                (format!("{name}: {busy} of {} running{on}.", count(wanted, "replica")), is_whole)
             }
             Mode::Global => {
                 let text = match wanted {
-                    0 if self.tasks.iter().any(|task| has_ended_well(self.service, task)) => {
-                        format!("{name}: running on no node, because its tasks have ended.")
-                    }
+                    0 if exited > 0 => format!("{name}: running on no node{on}."),
                     0 => {
                         format!("{name}: running on no node, because none that takes tasks satisfies its constraints.")
                     }
                     _ => format!("{name}: running on {busy} of {}{on}.", count(wanted, "node")),
                 };
-                (text, wanted > 0 && busy == wanted)
+                (text, wanted + exited > 0 && is_whole)
             }
             Mode::ReplicatedJob { total_completions, .. } => {
                 let total = usize::try_from(total_completions).unwrap_or(usize::MAX);
@@ -264,8 +268,7 @@ impl<'a> ServiceContext<'a> {
             }
             let times = tasks.iter().filter(|t| ended(t)).count();
             let Some(last) = tasks.iter().rev().find(|t| ended(t)) else { continue };
-            // A job's task should complete.
-            if last.status.state == TaskState::Complete && self.service.spec.mode.is_job() {
+            if has_ended_well(self.service, last) {
                 continue;
             }
             let topic = if last.status.state == TaskState::Rejected && last.status.message == "preparing" {

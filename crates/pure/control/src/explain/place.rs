@@ -189,7 +189,8 @@ impl ServiceContext<'_> {
         // Tasks that are still assigned to an unreachable node.
         let mut lost: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
         // A global service has no slot on a node that is down, so its task there is missed only if none is left.
-        let has_slots = Census::of(self.view, self.service).desired > 0;
+        let census = Census::of(self.view, self.service);
+        let has_slots = census.desired + census.exited > 0;
         let is_missed =
             |task: &Task| !(has_slots && task.slot.is_none() && task.is_wanted() && self.view.is_lost(task));
         for task in self.with(|t| t.status.state <= TaskState::Running && !self.waits_for_data(t) && is_missed(t)) {
@@ -230,7 +231,7 @@ impl ServiceContext<'_> {
         }
         let closed: Vec<String> =
             self.view.nodes().filter_map(|n| Some(format!("{} is {}", words::hostname(n), closed(n)?))).collect();
-        if !closed.is_empty() && self.with(Task::is_live).is_empty() {
+        if !closed.is_empty() && !has_slots && self.with(Task::is_live).is_empty() {
             out.push(finding(
                 Topic::Node,
                 format!("{}.", list(&closed)),

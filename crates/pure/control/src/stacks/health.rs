@@ -14,7 +14,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{SlotKey, View};
 
-use crate::census::{NodeSlot, NodeSlots, has_ended_early, has_ended_well, has_failed, monitor, patience};
+use crate::census::{NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, monitor, patience};
 use crate::plan::Plan;
 
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
@@ -92,16 +92,16 @@ impl Health {
         let has_old_tasks = tasks.any(|task| is_old(task) && SlotKey::of(task).is_some_and(|key| counts(&key)));
         let trial = view.policy::<Canary>(&service.spec).map_or(Duration::ZERO, |canary| canary.duration);
         let mut health = Self { wanted, has_old_tasks, trial, ..Self::default() };
-        for (_, tasks) in slots(view, service).iter().filter(|(key, _)| counts(key)) {
-            health.add_slot(view, service, tasks);
+        let done = done_slots(view, service);
+        for (key, tasks) in slots(view, service).iter().filter(|(key, _)| counts(key)) {
+            health.add_slot(view, tasks, done.contains(key));
         }
         health
     }
 
-    fn add_slot(&mut self, view: &View, service: &Service, tasks: &[&Task]) {
+    fn add_slot(&mut self, view: &View, tasks: &[&Task], is_complete: bool) {
         let live = || tasks.iter().filter(|task| task.is_live() && !view.is_lost(task));
         let running = live().find(|task| task.is_ready());
-        let is_complete = live().next().is_none() && tasks.iter().any(|task| has_ended_well(service, task));
         self.started += u64::from(is_complete || live().any(|task| task.status.state >= TaskState::Starting));
         self.ready += u64::from(is_complete || running.is_some());
         self.completed += u64::from(is_complete);

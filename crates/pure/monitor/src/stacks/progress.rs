@@ -178,7 +178,7 @@ fn ready_and_wanted(view: &View, service: &Service) -> (u64, u64) {
     match service.spec.mode.is_job() {
         _ if view.is_scheduled(&service.spec) => (0, 0),
         true => (counts.completed, counts.completed.max(counts.desired)),
-        false => (counts.running, counts.desired),
+        false => (counts.running.max(counts.desired - counts.missing), counts.desired),
     }
 }
 
