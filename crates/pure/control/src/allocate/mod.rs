@@ -9,6 +9,7 @@ mod fixed;
 mod mesh;
 mod network;
 mod port;
+mod ranges;
 mod service;
 mod task;
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::NetworkId;
@@ -16,6 +17,7 @@ use skep_model::task_error::SUBNET_OVERLAPS;
 use skep_store::{Change, View};
 
 use super::address;
+use super::ranges::Ranges;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
 use crate::routing::Routing;
@@ -28,8 +30,11 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
         plan.view().networks().filter(|n| n.allocation.is_none() && !n.spec.is_node_local()).cloned().collect();
     // The ingress network comes first, so that it gets the first subnet, where tools expect it.
     pending.sort_by_key(|n| (!n.spec.ingress, n.meta.created_at, n.id.clone()));
+    let mut used = None;
     for network in pending {
-        if let Ok(allocation) = allocate(plan.view(), &network) {
+        let used = used.get_or_insert_with(|| Used::of(plan.view()));
+        if let Ok(allocation) = allocate(plan.view(), &network, used) {
+            used.add(&allocation);
             plan.push(Change::AllocateNetwork { network_id: network.id.clone(), allocation });
         }
     }
@@ -44,8 +49,32 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
     }
 }
 
+/// The addresses and VXLAN ids that networks have.
+#[derive(Default)]
+struct Used {
+    addresses: Ranges,
+    vnis: Ranges,
+}
+
+impl Used {
+    fn of(view: &View) -> Self {
+        let mut used = Self::default();
+        allocated(view).for_each(|(_, allocation)| used.add(allocation));
+        used
+    }
+
+    fn add(&mut self, allocation: &NetworkAllocation) {
+        self.addresses.insert(addresses(allocation.subnet));
+        self.vnis.insert(allocation.vni..=allocation.vni);
+    }
+}
+
+pub(super) fn addresses(subnet: Ipv4Net) -> RangeInclusive<u32> {
+    subnet.network().into()..=subnet.broadcast().into()
+}
+
 /// The error is the reason.
-fn allocate(view: &View, network: &Network) -> Result<NetworkAllocation, String> {
+fn allocate(view: &View, network: &Network, used: &Used) -> Result<NetworkAllocation, String> {
     let subnet = match network.spec.subnet.map(|asked| asked.trunc()) {
         Some(asked) => match taken(view, asked) {
             Some((other, name)) => {
@@ -53,18 +82,18 @@ fn allocate(view: &View, network: &Network) -> Result<NetworkAllocation, String>
             }
             None => asked,
         },
-        None => free_subnet(view).ok_or("no subnet is free in the swarm's default address pool")?,
+        None => free_subnet(view, &used.addresses).ok_or("no subnet is free in the swarm's default address pool")?,
     };
     let has_use = |address: &Ipv4Addr| network.spec.auxiliary.values().any(|a| a == address);
     let gateway = network.spec.gateway.or_else(|| subnet.hosts().find(|address| !has_use(address)));
     let gateway = gateway.ok_or_else(|| format!("its subnet {subnet} has no address for a gateway"))?;
     let gateway6 = if network.spec.ipv6 { Some(gateway6(view, network, subnet, gateway)?) } else { None };
-    Ok(NetworkAllocation { vni: vni(view, &network.spec)?, subnet, gateway, gateway6 })
+    Ok(NetworkAllocation { vni: vni(view, &network.spec, &used.vnis)?, subnet, gateway, gateway6 })
 }
 
 /// Why a network cannot get a subnet; `None` if it will get one shortly.
 pub(super) fn obstacle(view: &View, network: &Network) -> Option<String> {
-    let why = allocate(view, network).err()?;
+    let why = allocate(view, network, &Used::of(view)).err()?;
     Some(format!("network {} cannot be used: {why}", network.spec.name))
 }
 
@@ -84,7 +113,7 @@ fn gateway6(view: &View, network: &Network, subnet: Ipv4Net, gateway: Ipv4Addr) 
 
 /// The user's VXLAN id, or the next free one. Users give a list for several subnets, and a network has one, so the
 /// first counts.
-fn vni(view: &View, spec: &NetworkSpec) -> Result<u32, String> {
+fn vni(view: &View, spec: &NetworkSpec, used: &Ranges) -> Result<u32, String> {
     if let Some(asked) = spec.vxlan_id()? {
         return match allocated(view).find(|(_, a)| a.vni == asked) {
             Some((other, _)) => Err(format!("VXLAN id {asked} is used by network {}", other.spec.name)),
@@ -94,8 +123,7 @@ fn vni(view: &View, spec: &NetworkSpec) -> Result<u32, String> {
             None => Ok(asked),
         };
     }
-    let used: BTreeSet<u32> = allocated(view).map(|(_, a)| a.vni).collect();
-    (VNI_START..=VNI_LAST).find(|vni| !used.contains(vni)).ok_or_else(|| "no VXLAN id is free".to_owned())
+    used.first_free(VNI_START..=VNI_LAST).ok_or_else(|| "no VXLAN id is free".to_owned())
 }
 
 fn allocated(view: &View) -> impl Iterator<Item = (&Network, &NetworkAllocation)> {
@@ -115,7 +143,7 @@ fn taken(view: &View, subnet: Ipv4Net) -> Option<(Ipv4Net, &str)> {
 /// of this size, and nothing else is known.
 const AROUND_NODE: u8 = 16;
 
-fn free_subnet(view: &View) -> Option<Ipv4Net> {
+fn free_subnet(view: &View, used: &Ranges) -> Option<Ipv4Net> {
     // Without the first node's address, no subnet can be chosen safely.
     view.nodes().find(|n| n.status.address.is_some())?;
     let hosts: Vec<Ipv4Addr> = view.nodes().filter_map(|n| n.status.vtep()).collect();
@@ -126,19 +154,27 @@ fn free_subnet(view: &View) -> Option<Ipv4Net> {
         }
         Some(_) | None => (default, DEFAULT_SUBNET_SIZE),
     };
-    let used: Vec<Ipv4Net> = view.networks().filter_map(|n| n.allocation.as_ref()).map(|a| a.subnet).collect();
-    choose(&pools, size, &used, &hosts)
+    choose(&pools, size, used, &hosts)
 }
 
 /// First subnet of the pools that no network uses and that is outside the nodes' assumed private networks, or at least
 /// does not contain their addresses. Containers cannot reach anything outside that has an address of their own network.
-pub(super) fn choose(pools: &[Ipv4Net], size: u8, used: &[Ipv4Net], nodes: &[Ipv4Addr]) -> Option<Ipv4Net> {
+pub(super) fn choose(pools: &[Ipv4Net], size: u8, used: &Ranges, nodes: &[Ipv4Addr]) -> Option<Ipv4Net> {
     let find = |around: u8| {
-        let nodes: Vec<_> = nodes.iter().map(|node| Ipv4Net::new_assert(*node, around).trunc()).collect();
-        let free = |subnet: &Ipv4Net| !used.iter().chain(&nodes).any(|other| overlap(*other, *subnet));
-        pools.iter().find_map(|pool| pool.subnets(size.max(pool.prefix_len())).ok()?.find(free))
+        let nodes = Ranges::from_iter(nodes.iter().map(|node| addresses(Ipv4Net::new_assert(*node, around))));
+        pools.iter().find_map(|pool| first_subnet_outside([used, &nodes], *pool, size.max(pool.prefix_len())))
     };
     find(AROUND_NODE).or_else(|| find(32))
+}
+
+fn first_subnet_outside(used: [&Ranges; 2], pool: Ipv4Net, size: u8) -> Option<Ipv4Net> {
+    let around = |address: u32| Ipv4Net::new(address.into(), size).ok().map(|subnet| subnet.trunc());
+    let mut subnet = around(pool.network().into())?;
+    while let Some(obstacle) = used.iter().find_map(|ranges| ranges.last_overlap(addresses(subnet))) {
+        let last_unfit = around(*obstacle.end())?;
+        subnet = around(u32::from(last_unfit.broadcast()).checked_add(1)?)?;
+    }
+    pool.contains(&subnet).then_some(subnet)
 }
 
 /// Gives a node an address on the ingress network and on the proxy's networks, even without tasks, because all nodes

@@ -1,7 +1,7 @@
 //! Chooses published ports for those that users left open. The others belong to the service already, because
 //! `store.apply` checked them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::swarm_ports;
 use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST, PortConfig, Protocol, PublishMode, Service};
@@ -12,6 +12,8 @@ use skep_store::View;
 pub(super) fn fill(view: &View, service: &Service) -> Option<Vec<PortConfig>> {
     let mut given: Vec<PortConfig> = service.endpoint.iter().flat_map(|e| e.ports.iter().cloned()).collect();
     let mut used: Option<BTreeSet<(Protocol, u16)>> = None;
+    // Each search goes on where the last one for its protocol has ended.
+    let mut untried = BTreeMap::new();
     let mut out = Vec::new();
     for port in service.spec.endpoint.iter().flat_map(|e| &e.ports) {
         let mut port = port.clone();
@@ -23,7 +25,8 @@ pub(super) fn fill(view: &View, service: &Service) -> Option<Vec<PortConfig>> {
             let used = used.get_or_insert_with(|| in_use(view, service));
             let kept = given.iter().position(same).map(|at| given.remove(at).published_port);
             let kept = kept.filter(|number| !used.contains(&(port.protocol, *number)));
-            let free = || (AUTO_PORT_FIRST..=AUTO_PORT_LAST).find(|n| !used.contains(&(port.protocol, *n)));
+            let untried = untried.entry(port.protocol).or_insert(AUTO_PORT_FIRST..=AUTO_PORT_LAST);
+            let free = || untried.find(|n| !used.contains(&(port.protocol, *n)));
             port.published_port = kept.or_else(free)?;
             used.insert((port.protocol, port.published_port));
         }

@@ -38,12 +38,13 @@ pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
 /// one without a subnet, is an error that the user sees.
 pub(super) fn networks(view: &View, spec: &ServiceSpec) -> Result<Vec<Arc<Network>>, String> {
     let mut out: Vec<Arc<Network>> = Vec::new();
+    let mut seen = BTreeSet::new();
     for attachment in spec.networks() {
         if HOST_NETWORKS.contains(&attachment.target.as_str()) {
             continue;
         }
         let network = view.find_network(&attachment.target).map_err(|error| error.to_string())?;
-        if !network.spec.is_node_local() && out.iter().all(|known| known.id != network.id) {
+        if !network.spec.is_node_local() && seen.insert(&network.id) {
             out.push(ready(view, network)?);
         }
     }

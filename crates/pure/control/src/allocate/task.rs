@@ -1,6 +1,6 @@
 //! Gives every new task an address on each of its networks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::ServiceId;
@@ -55,14 +55,11 @@ fn attachments(
     pools: &mut Pools,
 ) -> Result<Vec<NetworkAttachment>, String> {
     let mut out: Vec<NetworkAttachment> = Vec::new();
-    for network in networks {
-        if out.iter().any(|a| a.network_id == network.id) {
-            continue;
-        }
-        let target = |n: &&skep_model::service::NetworkAttachmentConfig| {
-            n.target == network.id.as_str() || n.target == network.spec.name
-        };
-        let asked = task.spec.networks.iter().find(target);
+    // The first of two attachments to a network counts.
+    let by_target = BTreeMap::from_iter(task.spec.networks.iter().rev().map(|asked| (asked.target.as_str(), asked)));
+    let mut seen = BTreeSet::new();
+    for network in networks.iter().filter(|network| seen.insert(&network.id)) {
+        let asked = by_target.get(network.id.as_str()).or_else(|| by_target.get(network.spec.name.as_str()));
         out.push(NetworkAttachment {
             network_id: network.id.clone(),
             address: match asked.and_then(|asked| asked.address) {

@@ -246,7 +246,9 @@ fn subnets_do_not_overlap_a_hosts_own_network() {
 fn a_pool_within_a_nodes_network_is_used_except_for_its_address() {
     let net = |text: &str| subnet(text).unwrap();
     let nodes = [[10, 0, 0, 7].into(), [10, 0, 1, 7].into()];
-    let chosen = |pools: &[Ipv4Net], used: &[Ipv4Net]| super::network::choose(pools, 24, used, &nodes);
+    let chosen = |pools: &[Ipv4Net], used: &[Ipv4Net]| {
+        super::network::choose(pools, 24, &used.iter().copied().map(super::network::addresses).collect(), &nodes)
+    };
     assert_eq!(chosen(&[net("10.0.0.0/8")], &[]), subnet("10.1.0.0/24"));
     assert_eq!(chosen(&[net("10.0.0.0/22")], &[]), subnet("10.0.2.0/24"));
     assert_eq!(chosen(&[net("10.0.0.0/22"), net("10.9.0.0/16")], &[net("10.9.0.0/24")]), subnet("10.9.1.0/24"));

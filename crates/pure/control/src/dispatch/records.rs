@@ -83,7 +83,7 @@ impl Records {
         let record = Arc::new(service_record(service));
         let put = |services: &mut Services| shared_map::set(services, service.id.clone(), Some(record.clone()));
         let targets = service.spec.networks().iter().filter_map(|named| view.find_network(&named.target).ok());
-        for id in targets.map(|network| &network.id).chain(record.virtual_ips.keys()) {
+        for id in BTreeSet::from_iter(targets.map(|network| &network.id).chain(record.virtual_ips.keys())) {
             self.networks.get_mut(id).into_iter().for_each(|network| put(&mut network.services));
         }
         if record.ports.iter().any(|port| port.mode == PublishMode::Ingress) {

@@ -167,6 +167,7 @@ fn find(input: &Input<'_>, item: &Node, source: &Node, path: &str) -> Result<Opt
 /// path that tasks may write to becomes a volume.
 fn place_all(input: &Input<'_>, history: &History, paths: &mut Paths<'_>) {
     let mut volumes = existing_volumes(input, history, paths);
+    let mut taken = BTreeSet::from_iter(volumes.values().cloned());
     let mut roots = BTreeMap::new();
     let mut used_roots = BTreeSet::new();
     // Outer paths come first.
@@ -175,7 +176,7 @@ fn place_all(input: &Input<'_>, history: &History, paths: &mut Paths<'_>) {
         if !volumes.contains_key(root) {
             let mut relative = input.relative(root);
             // Since the Compose file has moved, another path may have the volume of this name.
-            while volumes.values().any(|taken| *taken == names::of_path(input.stack(), &relative)) {
+            while !taken.insert(names::of_path(input.stack(), &relative)) {
                 relative.push('/');
             }
             volumes.insert(root.to_owned(), names::of_path(input.stack(), &relative));

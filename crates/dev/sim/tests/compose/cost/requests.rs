@@ -12,7 +12,7 @@ use skep_model::node::Role;
 use skep_model::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes};
 use skep_model::stack::Outcome;
 
-use super::{assert_linear, assert_linear_in_bytes, named};
+use super::{assert_linear, assert_linear_in_bytes, growth_of, named};
 use crate::swarm::{Swarm, address, node_id};
 
 const MAX_JOIN_TOKENS: usize = 1000;
@@ -67,7 +67,8 @@ fn devices_and_addresses_of_a_node() {
     });
 }
 
-/// Counts the work until the hosts have their jobs, which these hosts do not run.
+/// Counts the work until the hosts have their jobs, which these hosts do not run. Each snapshot names all volumes
+/// of its stack, so that part of the output is a square, and the bar is wider.
 #[test]
 fn volumes_of_a_backup() {
     let input = |count| {
@@ -81,10 +82,11 @@ fn volumes_of_a_backup() {
         swarm.settle();
         (swarm, count)
     };
-    assert_linear(MAX_VOLUMES_PER_RUN, input, |(mut swarm, count)| {
+    let growth = growth_of(MAX_VOLUMES_PER_RUN, input, |(mut swarm, count)| {
         let name = swarm.write(&Intent::BackUp(Selection::All), false).id;
         swarm.settle();
         let run = swarm.view().get::<BackupRun>(&name).unwrap();
         assert_eq!((run.spec.work.volumes().len(), &run.status.stage), (count, &Stage::Preparing));
     });
+    assert!(growth <= 20.0, "{growth:.1}");
 }

@@ -1,6 +1,6 @@
 //! Cuts the writes of one intent into batches that fit a log entry.
 
-use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH};
+use skep_model::MAX_BATCH_BYTES;
 use skep_store::{Batch, Format, ObjectKey, View};
 
 use crate::admitted::{Admitted, Reply};
@@ -33,6 +33,7 @@ pub(super) fn guard(view: &View, batch: &mut Batch, objects: impl IntoIterator<I
 }
 
 /// Admits as many of the first steps as fit. If some are left, the caller asks again, and finds the first ones done.
+/// Only the bytes limit a batch, because the whole intent is checked again for each.
 pub(super) fn first_batch(request: &Request<'_>, steps: Vec<Step>) -> Admitted {
     let mut batch = Batch::new(request.facts.now, Vec::new()).needing_on_workers(Format::RESOURCES);
     let mut audit = Vec::new();
@@ -41,8 +42,7 @@ pub(super) fn first_batch(request: &Request<'_>, steps: Vec<Step>) -> Admitted {
     let mut has_taken_keys = false;
     for Step { admitted, takes_keys } in steps {
         bytes += encoded_bytes(&admitted.batch);
-        let is_full = bytes > BUDGET || batch.changes.len() + admitted.batch.changes.len() > MAX_CHANGES_PER_BATCH;
-        if !batch.changes.is_empty() && (is_full || (takes_keys && has_taken_keys)) {
+        if !batch.changes.is_empty() && (bytes > BUDGET || (takes_keys && has_taken_keys)) {
             reply.is_partial = true;
             break;
         }

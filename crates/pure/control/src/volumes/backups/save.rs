@@ -1,6 +1,6 @@
 //! Begins a backup: gives each volume's home its job, and a manager that of the swarm's state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
 use skep_model::backup::{Details, Job, Method, Part, SWARM_STATE};
@@ -8,6 +8,9 @@ use skep_model::backup::{Details, Job, Method, Part, SWARM_STATE};
 use super::progress;
 use super::run::{Run, Scene};
 use crate::volumes::policies::{self, stack_of};
+
+/// Names of volumes, by their stack.
+type ByStack = BTreeMap<String, Vec<String>>;
 
 /// Adds to each paused volume the other paused volumes of its tasks. A database's files are of no use without its log.
 pub(super) fn with_group_members(scene: &Scene<'_>, names: &BTreeSet<String>) -> BTreeSet<String> {
@@ -32,8 +35,9 @@ fn method(scene: &Scene<'_>, name: &str) -> Method {
 
 /// The swarm's state goes with the volumes, unless another run is saving it.
 pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, names: &BTreeSet<String>, is_saving_state: bool) {
+    let wanted = wanted_by_stack(scene);
     for name in names.iter().filter(|name| *name != SWARM_STATE) {
-        let part = volume_part(scene, name, names);
+        let part = volume_part(scene, name, names, &wanted);
         add(scene, run, name, part);
     }
     if names.contains(SWARM_STATE) || (!run.status.parts.is_empty() && !is_saving_state) {
@@ -50,7 +54,7 @@ fn add(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: Result<Part, Stri
     }
 }
 
-fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Result<Part, String> {
+fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>, wanted: &ByStack) -> Result<Part, String> {
     let homeless = || format!("the volume {name} has no home");
     let volume = scene.records.get(name).ok_or_else(homeless)?;
     let (node, marker) = volume.home().ok_or_else(homeless)?;
@@ -61,7 +65,7 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
     let details = Details {
         swarm: scene.swarm_id(),
         labels: volume.spec.labels.clone(),
-        stack_volumes: stack.as_ref().map_or_else(Vec::new, |stack| wanted_of_stack(scene, stack)),
+        stack_volumes: stack.as_ref().and_then(|stack| wanted.get(stack)).cloned().unwrap_or_default(),
         revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
         stack,
         companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
@@ -71,9 +75,14 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
     Ok(Part { node: node.clone(), job, has_begun: false })
 }
 
-/// The stack's volumes that a service writes to, and that no label excludes from backups.
-fn wanted_of_stack(scene: &Scene<'_>, stack: &str) -> Vec<String> {
-    let of_stack = scene.records.iter().filter(|volume| stack_of(scene.uses, volume).as_deref() == Some(stack));
-    let is_wanted = |name: &String| policies::for_backups(scene.uses, name).is_some_and(|(policy, _)| !policy.is_off);
-    of_stack.map(|volume| volume.name.clone()).filter(is_wanted).collect()
+/// The volumes that a service writes to, and that no label excludes from backups.
+fn wanted_by_stack(scene: &Scene<'_>) -> ByStack {
+    let is_wanted = |name: &str| policies::for_backups(scene.uses, name).is_some_and(|(policy, _)| !policy.is_off);
+    let mut wanted = ByStack::new();
+    for volume in scene.records.iter().filter(|volume| is_wanted(&volume.name)) {
+        if let Some(stack) = stack_of(scene.uses, volume) {
+            wanted.entry(stack).or_default().push(volume.name.clone());
+        }
+    }
+    wanted
 }
