@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use skep_model::ServiceId;
 use skep_store::{Refused, View};
@@ -24,6 +25,12 @@ pub(crate) enum Part {
     Step(&'static str),
     /// The steps about volumes. Without them nothing is decided about a service that mounts anything.
     Volumes,
+    /// One volume or one group. Without it nothing is decided about its users.
+    SomeVolumes {
+        names: Arc<BTreeSet<String>>,
+        users: BTreeSet<ServiceId>,
+    },
+    Backups,
     Service(ServiceId),
     Stack(String),
 }
@@ -80,9 +87,13 @@ impl Isolation {
 
     pub(crate) fn skips(&self, view: &View, part: &Part) -> bool {
         let has_mounts = |id| view.service(id).is_none_or(|service| service.spec.task.mounts().next().is_some());
-        self.is_abandoned()
-            || self.skipped.contains(part)
-            || matches!(part, Part::Service(id) if self.skipped.contains(&Part::Volumes) && has_mounts(id))
+        let is_covered_by = |skipped: &Part| match (skipped, part) {
+            (Part::Volumes, Part::Service(id)) => has_mounts(id),
+            (Part::SomeVolumes { users, .. }, Part::Service(id)) => users.contains(id),
+            (Part::SomeVolumes { names, .. }, Part::SomeVolumes { names: own, .. }) => !names.is_disjoint(own),
+            _ => skipped == part,
+        };
+        self.is_abandoned() || self.skipped.iter().any(is_covered_by)
     }
 
     pub(crate) fn note_refusal(&self, view: &View, refused: &Refused) {
@@ -97,7 +108,7 @@ impl Isolation {
     pub(crate) fn timer_subject(&self) -> Subject {
         match &*self.current.borrow() {
             None | Some(Part::Step(_)) => Subject::Everything,
-            Some(Part::Volumes) => Subject::Volumes,
+            Some(Part::Volumes | Part::SomeVolumes { .. } | Part::Backups) => Subject::Volumes,
             Some(Part::Service(id)) => Subject::Service(id.clone()),
             Some(Part::Stack(name)) => Subject::Stack(name.clone()),
         }
@@ -108,6 +119,8 @@ impl Isolation {
             None => "the swarm".to_owned(),
             Some(Part::Step(name)) => (*name).to_owned(),
             Some(Part::Volumes) => "the volumes".to_owned(),
+            Some(Part::SomeVolumes { names, .. }) => format!("volume {}", names.first().map_or("", String::as_str)),
+            Some(Part::Backups) => "the backups".to_owned(),
             Some(Part::Service(id)) => format!("service {}", view.service(id).map_or(id.as_str(), |it| &it.spec.name)),
             Some(Part::Stack(name)) => format!("stack {name}"),
         }
@@ -116,7 +129,7 @@ impl Isolation {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::task::Mount;
+    use skep_model::task::{Mount, MountKind};
     use skep_store::Change;
 
     use super::*;
@@ -125,10 +138,10 @@ mod tests {
     use crate::tick::tick_isolated;
     use crate::{Ctx, Dirty, IdSource, SeededIds};
 
-    /// Decides with a source of ids that panics when it is first asked.
-    fn decide_with_one_panic(world: &World) -> Decision {
-        let (mut ids, mut is_first) = (SeededIds(99), true);
-        let mut ids = || if std::mem::take(&mut is_first) { panic!("injected") } else { ids.next_id() };
+    /// Decides with a source of ids that panics once, after it has given so many.
+    fn decide_with_one_panic(world: &World, good_ids: usize) -> Decision {
+        let (mut ids, mut calls) = (SeededIds(99), 0..);
+        let mut ids = || if calls.next() == Some(good_ids) { panic!("injected") } else { ids.next_id() };
         let mut ctx = Ctx { now: world.now, steady_since: world.steady_since, ids: &mut ids };
         tick_isolated(world.view(), &Dirty::all(), &mut ctx)
     }
@@ -147,9 +160,23 @@ mod tests {
         world.settle();
         let mut services = ["a", "b", "c"].map(|name| (world.create(name, |_| {}), name));
         services.sort();
-        let decision = decide_with_one_panic(&world);
+        let decision = decide_with_one_panic(&world, 0);
         assert_eq!(Vec::from_iter(&decision.faults), [&Fault::Panic { subject: format!("service {}", services[0].1) }]);
         assert_eq!(services_with_new_tasks(&decision), [&services[1].0, &services[2].0]);
+    }
+
+    #[test]
+    fn a_panic_about_one_volume_holds_back_only_its_users() {
+        let mut world = crate::tests::automation::swarm(1);
+        let services = ["db", "uploads"].map(|name| {
+            let mount =
+                Mount { kind: MountKind::Volume, source: name.into(), target: "/data".into(), ..Mount::default() };
+            world.create(name, |spec| spec.task.container.mounts.push(mount))
+        });
+        // The tasks get their ids before the volumes do.
+        let decision = decide_with_one_panic(&world, services.len());
+        assert_eq!(Vec::from_iter(&decision.faults), [&Fault::Panic { subject: "volume db".to_owned() }]);
+        assert_eq!(services_with_new_tasks(&decision), [&services[1]]);
     }
 
     #[test]

@@ -13,8 +13,8 @@ use skep_store::{Change, View};
 
 use super::autoscaler::{Advice, Autoscaler, Sample, Tasks};
 use super::meters::Meters;
-use crate::ctx::Ctx;
-use crate::ctx::Fault;
+use crate::ctx::{Ctx, Decision, Fault};
+use crate::faults::{Isolation, Part};
 use crate::plan::Plan;
 use crate::stacks::is_rolling_out;
 
@@ -59,11 +59,11 @@ impl Loads {
         {
             *self = Self { steady_since: ctx.steady_since, ..Self::default() };
         }
-        let mut plan = Plan::new(view, ctx.now, ctx.steady_since);
+        let mut woken = Vec::new();
         let meters = Meters::of(view);
         for (node, report) in inbox {
             match report {
-                LoadReport::Wake(service) => self.wake(&mut plan, &service),
+                LoadReport::Wake(service) => woken.push(service),
                 LoadReport::Reading(mut reading) => {
                     let is_sane = |load: f64| (0.0..=MAX_LOAD).contains(&load);
                     reading.cores.retain(|task, cores| view.task(task).is_some() && is_sane(*cores));
@@ -72,15 +72,29 @@ impl Loads {
                 }
             }
         }
+        let (mut sampled, mut comparisons) = (Vec::new(), BTreeMap::new());
         if ctx.now.since(self.sampled_at) >= SAMPLE_PAUSE {
             self.sampled_at = ctx.now;
             self.readings.retain(|_, (at, _)| ctx.now.since(*at) <= STALE);
             self.autoscalers.retain(|service, _| meters.0.contains_key(service));
-            meters.0.keys().filter_map(|id| view.service(id)).for_each(|service| self.scale(&mut plan, service));
-            self.store_comparisons(&mut plan);
+            sampled.extend(meters.0.keys().filter_map(|id| view.service(id)));
+            comparisons = std::mem::take(&mut self.unwritten);
         }
-        self.faults.extend(plan.take_faults());
-        plan.conclude(Vec::new())
+        let decision = Isolation::decide(view, |isolation| {
+            let mut plan = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
+            for id in &woken {
+                plan.part(Part::Service(id.clone()), |plan| self.wake(plan, id));
+            }
+            for service in &sampled {
+                plan.part(Part::Service(service.id.clone()), |plan| self.scale(plan, service));
+            }
+            for ((id, spec_version), counts) in &comparisons {
+                plan.part(Part::Service(id.clone()), |plan| store_comparison(plan, id, *spec_version, counts));
+            }
+            Decision { faults: plan.take_faults(), changes: plan.conclude(Vec::new()), ..Decision::default() }
+        });
+        self.faults.extend(decision.faults);
+        decision.changes
     }
 
     fn take(&mut self, node: NodeId, reading: Reading, now: Timestamp) {
@@ -144,20 +158,16 @@ impl Loads {
         }
         sample
     }
+}
 
-    /// The counts are stored at each step, so that a new leader goes on with them.
-    fn store_comparisons(&mut self, plan: &mut Plan) {
-        for ((id, spec_version), counts) in std::mem::take(&mut self.unwritten) {
-            let Some(service) = plan.view().service(&id).cloned() else { continue };
-            plan.edit_automation(&service, |record| {
-                let open = record
-                    .trial
-                    .iter_mut()
-                    .filter(|trial| trial.spec_version == spec_version && trial.verdict.is_none());
-                open.for_each(|trial| trial.counts.add(&counts));
-            });
-        }
-    }
+/// Adds to a canary's counts. They are stored at each step, so that a new leader goes on with them.
+fn store_comparison(plan: &mut Plan, id: &ServiceId, spec_version: u64, counts: &Comparison) {
+    let Some(service) = plan.view().service(id).cloned() else { return };
+    plan.edit_automation(&service, |record| {
+        let open =
+            record.trial.iter_mut().filter(|trial| trial.spec_version == spec_version && trial.verdict.is_none());
+        open.for_each(|trial| trial.counts.add(counts));
+    });
 }
 
 fn follow(plan: &mut Plan, service: &Service, before: u64, Advice { count, obstacle, reason }: &Advice) {

@@ -25,7 +25,7 @@ const MINUTE: Duration = Duration::from_mins(1);
 const HOUR: Duration = Duration::from_hours(1);
 
 /// Its clock shows a full hour.
-fn swarm(nodes: usize) -> World {
+pub(crate) fn swarm(nodes: usize) -> World {
     let mut world = World::new(nodes);
     world.exits = [("done".into(), 0), ("crash".into(), 1)].into();
     world.apply(vec![Change::Migrate]);

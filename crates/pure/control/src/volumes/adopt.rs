@@ -27,21 +27,25 @@ pub(crate) fn register(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
     let uses = Uses::of(&view);
     for name in uses.names().filter(|name| view.get::<Volume>(name).is_none()) {
-        if let Some(record) = new_record(&view, &uses, name, ids) {
-            plan.push(plan.view().put(record.into_resource()));
-        }
+        plan.part(uses.part(name), |plan| {
+            if let Some(record) = new_record(&view, &uses, name, ids) {
+                plan.push(plan.view().put(record.into_resource()));
+            }
+        });
     }
     // The searches depend on the new records.
     let view = plan.view().clone();
     let uses = Uses::of(&view);
     for volume in uses.names().filter_map(|name| view.get::<Volume>(name)) {
-        if volume.status.home == Home::Unused
-            && let Some((node, origin)) = existing_data(&view, &uses, volume.name)
-        {
-            let mut status = volume.status.clone();
-            status.settle(node, origin);
-            plan.push(plan.view().put(volume.with_status(status)));
-        }
+        plan.part(uses.part(volume.name), |plan| {
+            if volume.status.home == Home::Unused
+                && let Some((node, origin)) = existing_data(&view, &uses, volume.name)
+            {
+                let mut status = volume.status.clone();
+                status.settle(node, origin);
+                plan.push(plan.view().put(volume.with_status(status)));
+            }
+        });
     }
 }
 

@@ -16,6 +16,7 @@ use skep_store::View;
 use super::search;
 use super::written_folder::LastWrite;
 use crate::dirty::Dirty;
+use crate::faults::Part;
 use crate::plan::Plan;
 
 /// Limit of the folders in a service's record. Beyond it, those are forgotten that no task has.
@@ -31,10 +32,12 @@ pub(crate) fn remember_data(plan: &mut Plan, dirty: &Dirty) {
     if !search::is_on(&view) {
         return;
     }
+    let visit =
+        |service: &Arc<Service>| plan.part(Part::Service(service.id.clone()), |plan| remember(plan, &view, service));
     if dirty.everything {
-        view.services().for_each(|service| remember(plan, &view, service));
+        view.services().for_each(visit);
     } else {
-        dirty.services.iter().filter_map(|id| view.service(id)).for_each(|service| remember(plan, &view, service));
+        dirty.services.iter().filter_map(|id| view.service(id)).for_each(visit);
     }
     if dirty.everything || dirty.volumes {
         forget_removed(plan, &view);

@@ -65,6 +65,7 @@ pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
+use crate::faults::Part;
 use crate::fit::Relations;
 use crate::plan::Plan;
 
@@ -82,17 +83,22 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     let uses = Uses::of(&view);
     let mut records = Records::of(&view);
     for record in records.iter_mut() {
-        record.status.is_provisional &= uses.of_volume(&record.name).next().is_none();
-        removal::keep_for_a_day(&view, record, plan.now());
-        homes::follow_reports(&view, record, plan.now());
-        homes::expire(plan, record);
+        plan.part(uses.part(&record.name), |plan| {
+            record.status.is_provisional &= uses.of_volume(&record.name).next().is_none();
+            removal::keep_for_a_day(&view, record, plan.now());
+            homes::follow_reports(&view, record, plan.now());
+            homes::expire(plan, record);
+        });
     }
     moves::advance(plan, &uses, &mut records);
-    let histories = backups::advance(plan, &uses, &mut records, ids);
+    let mut histories = None;
+    plan.part(Part::Backups, |plan| histories = Some(backups::advance(plan, &uses, &mut records, ids)));
     standby::advance(plan, &uses, &mut records);
     let with_runs = plan.view().clone();
     records.write(plan, |record| homes::is_obsolete(&with_runs, &uses, record));
-    histories.write(plan);
+    if let Some(histories) = histories {
+        histories.write(plan);
+    }
     stop_tasks_without_their_data(plan);
 }
 

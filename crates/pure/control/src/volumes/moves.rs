@@ -32,34 +32,38 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
     let mut resting = Vec::new();
     // Moves that are under way come first, because they have taken their room on the target.
     for group in uses.groups(&view) {
-        let mut volumes = records.with_home(&*group.names);
-        progress::advance(plan, uses, records, &group, &mut volumes);
-        match volumes.iter().find_map(|volume| volume.status.moving.as_ref()) {
-            Some(moving) => destinations.take(&group.slots(), &moving.to),
-            None => resting.push(group),
-        }
-        records.replace(volumes);
+        plan.part(group.part(), |plan| {
+            let mut volumes = records.with_home(&*group.names);
+            progress::advance(plan, uses, records, &group, &mut volumes);
+            match volumes.iter().find_map(|volume| volume.status.moving.as_ref()) {
+                Some(moving) => destinations.take(&group.slots(), &moving.to),
+                None => resting.push(group),
+            }
+            records.replace(volumes);
+        });
     }
     for group in resting {
-        let mut volumes = records.with_home(&*group.names);
-        let is_requested = volumes.iter().any(|volume| volume.spec.move_to.is_some());
-        let retry_at = volumes.iter().filter_map(|volume| volume.status.failure.as_ref()?.retry_at).max();
-        match (choose(&view, &group, &volumes, &mut destinations), retry_at) {
-            (Verdict::Stay, _) => {
-                for volume in &mut volumes {
-                    volume.spec.move_to = None;
-                    volume.status.failure.take_if(|failure| failure.retry_at.is_some());
+        plan.part(group.part(), |plan| {
+            let mut volumes = records.with_home(&*group.names);
+            let is_requested = volumes.iter().any(|volume| volume.spec.move_to.is_some());
+            let retry_at = volumes.iter().filter_map(|volume| volume.status.failure.as_ref()?.retry_at).max();
+            match (choose(&view, &group, &volumes, &mut destinations), retry_at) {
+                (Verdict::Stay, _) => {
+                    for volume in &mut volumes {
+                        volume.spec.move_to = None;
+                        volume.status.failure.take_if(|failure| failure.retry_at.is_some());
+                    }
+                }
+                (Verdict::Wait, _) => {}
+                (Verdict::Impossible(reason), _) => refuse_request(&mut volumes, &reason, plan.now()),
+                (Verdict::Move(..), Some(at)) if at > plan.now() && !is_requested => plan.wake(at),
+                (Verdict::Move(to, cause), _) => {
+                    destinations.take(&group.slots(), &to);
+                    volumes.iter_mut().for_each(|volume| begin(volume, &to, cause, plan.now()));
                 }
             }
-            (Verdict::Wait, _) => {}
-            (Verdict::Impossible(reason), _) => refuse_request(&mut volumes, &reason, plan.now()),
-            (Verdict::Move(..), Some(at)) if at > plan.now() && !is_requested => plan.wake(at),
-            (Verdict::Move(to, cause), _) => {
-                destinations.take(&group.slots(), &to);
-                volumes.iter_mut().for_each(|volume| begin(volume, &to, cause, plan.now()));
-            }
-        }
-        records.replace(volumes);
+            records.replace(volumes);
+        });
     }
 }
 

@@ -30,31 +30,33 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
     let (view, now) = (plan.view().clone(), plan.now());
     let mut destinations = Destinations::new(&view);
     for group in uses.groups(&view) {
-        let mut volumes = records.with_home(&*group.names);
-        for volume in &mut volumes {
-            volume.status.failover.take_if(|failover| failover.at.plus(FAILOVER_SHOWN) <= now);
-            volume.status.lacks_standby = None;
-            if is_in_the_way(volume) {
-                volume.retire_standby(now);
-            }
-        }
-        match policies::for_standby(uses, &group) {
-            // A stack that is removed and deployed again keeps its standby.
-            None if group.uses.is_empty() => volumes.iter_mut().for_each(|volume| leave_group(records, volume)),
-            None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
-            // A promotion would start the tasks on an empty folder.
-            Some(_) if volumes.iter().any(|volume| volume.tie_to_host().is_some()) => {
-                for volume in &mut volumes {
+        plan.part(group.part(), |plan| {
+            let mut volumes = records.with_home(&*group.names);
+            for volume in &mut volumes {
+                volume.status.failover.take_if(|failover| failover.at.plus(FAILOVER_SHOWN) <= now);
+                volume.status.lacks_standby = None;
+                if is_in_the_way(volume) {
                     volume.retire_standby(now);
-                    volume.status.lacks_standby = Some("its services also use a folder of the host".to_owned());
                 }
             }
-            Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
-                provide(plan, &group, &wish, &mut volumes, &mut destinations);
+            match policies::for_standby(uses, &group) {
+                // A stack that is removed and deployed again keeps its standby.
+                None if group.uses.is_empty() => volumes.iter_mut().for_each(|volume| leave_group(records, volume)),
+                None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
+                // A promotion would start the tasks on an empty folder.
+                Some(_) if volumes.iter().any(|volume| volume.tie_to_host().is_some()) => {
+                    for volume in &mut volumes {
+                        volume.retire_standby(now);
+                        volume.status.lacks_standby = Some("its services also use a folder of the host".to_owned());
+                    }
+                }
+                Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
+                    provide(plan, &group, &wish, &mut volumes, &mut destinations);
+                }
+                Some(wish) => fail_over(plan, &group, &wish, &mut volumes),
             }
-            Some(wish) => fail_over(plan, &group, &wish, &mut volumes),
-        }
-        records.replace(volumes);
+            records.replace(volumes);
+        });
     }
 }
 

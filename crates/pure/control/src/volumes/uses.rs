@@ -16,6 +16,7 @@ use skep_store::{SlotKey, View};
 
 use super::record::report;
 use super::{claims, replicas};
+use crate::faults::Part;
 use crate::fit::fits_service;
 
 /// A slot of a service that mounts a volume.
@@ -119,6 +120,12 @@ impl Uses {
         self.all[self.by_service.get(service).cloned().unwrap_or_default()].iter()
     }
 
+    /// The part of a decision that is about one volume.
+    pub(super) fn part(&self, name: &str) -> Part {
+        let users = self.of_volume(name).map(|used| used.service.id.clone()).collect();
+        Part::SomeVolumes { names: Arc::new([name.to_owned()].into()), users }
+    }
+
     /// The group of one volume.
     pub(super) fn group(&self, view: &View, name: &str) -> Group<'_> {
         let members = self.groups.get(name).cloned().unwrap_or_else(|| Arc::new(self.members(view, name)));
@@ -175,6 +182,12 @@ impl Uses {
 }
 
 impl Group<'_> {
+    /// The part of a decision that is about this group.
+    pub(super) fn part(&self) -> Part {
+        let users = self.uses.iter().map(|used| used.service.id.clone()).collect();
+        Part::SomeVolumes { names: self.names.clone(), users }
+    }
+
     /// The service of each slot. A service with two slots in the group comes twice.
     pub(super) fn services(&self) -> Vec<&Service> {
         self.uses.iter().map(|used| &*used.service).collect()

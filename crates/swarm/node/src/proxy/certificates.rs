@@ -36,6 +36,8 @@ enum Error {
     NotStored(#[from] ProposeError),
     #[error("the new authority is not in the swarm's state")]
     AuthorityLost,
+    #[error("skep has panicked: the leader's log has the details")]
+    Panicked,
 }
 
 impl Error {
@@ -82,17 +84,17 @@ struct Certificates {
 
 #[boxed]
 impl LeaderLoop for Certificates {
-    async fn step(&mut self, view: View, _: &LoopHandle) -> skep_cluster::Result<Option<Timestamp>> {
+    async fn step(&mut self, view: View, handle: &LoopHandle) -> skep_cluster::Result<Option<Timestamp>> {
         let orders = &self.orders;
         let decision = orders.with_facts(|facts| self.keeper.decide(&view, facts));
         super::release_memory(Routing::of(&view).services.values());
         drop(view);
         for (lane, list) in decision.orders {
-            let orders = orders.clone();
-            self.lanes.push(async move { orders.carry_out(lane, list).await }.boxed());
+            let (orders, handle) = (orders.clone(), handle.clone());
+            self.lanes.push(async move { orders.carry_out(lane, list, &handle).await }.boxed());
         }
         if !decision.inquiries.is_empty() {
-            self.lanes.push(inquire(decision.inquiries).boxed());
+            self.lanes.push(inquire(decision.inquiries, handle.clone()).boxed());
         }
         let mut outcome = Ok(decision.wake_at);
         for change in decision.cleanup {
@@ -118,10 +120,20 @@ impl LeaderLoop for Certificates {
     }
 }
 
-async fn inquire(inquiries: Vec<Inquiry>) -> Done {
+/// Makes a panic the failure of this one certificate.
+async fn isolated<T>(
+    handle: &LoopHandle,
+    name: &str,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    handle.isolate(|| format!("the certificate of {name}"), work).await.unwrap_or(Err(Error::Panicked))
+}
+
+async fn inquire(inquiries: Vec<Inquiry>, handle: LoopHandle) -> Done {
     let mut answers = Vec::new();
     for inquiry in inquiries {
-        let suggestion = match acme::renewal_information(&inquiry.resolver, &inquiry.chain).await.map_err(Error::from) {
+        let ask = async { Ok(acme::renewal_information(&inquiry.resolver, &inquiry.chain).await?) };
+        let suggestion = match isolated(&handle, &inquiry.name, ask).await {
             Ok(acme::RenewalInformation { window, retry_after }) => Suggestion { window, retry_after },
             Err(error) => {
                 tracing::info!(name = inquiry.name, error = sentence(&error), "cannot get renewal information");
@@ -146,12 +158,12 @@ impl Orders {
         decide(Facts { now: now(), describe: &describe, lacks_port: &|port| self.proxy.lacks_port(port) })
     }
 
-    async fn carry_out(&self, lane: Lane, orders: Vec<Order>) -> Done {
+    async fn carry_out(&self, lane: Lane, orders: Vec<Order>, handle: &LoopHandle) -> Done {
         let mut are_stored = true;
         let mut outage = None;
         for order in &orders {
             let (name, issuer) = (&order.name, order.issuer.name());
-            let result = self.issue(order).await.map_err(|error| {
+            let result = isolated(handle, name, self.issue(order).boxed()).await.map_err(|error| {
                 let retry_after = error.throttling().and_then(|throttled| throttled.retry_after);
                 outage = retry_after.filter(|_| error.throttling().is_some_and(|throttled| throttled.is_outage));
                 Refusal { error: sentence(&error), retry_after }
