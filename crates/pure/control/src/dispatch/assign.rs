@@ -93,8 +93,6 @@ impl<'a> Assigner<'a> {
                 set.tasks.insert(task.id.clone(), task.clone());
             }
         }
-        // A task that is held back for its volume keeps its networks here. Its address is in them already, so it could
-        // otherwise join one that the host is just removing.
         self.add_networks(node_id, &mut set);
         self.orders.add(node_id, &mut set);
         set.homes.clone_from(&volumes::home_notes(self.view));
@@ -123,7 +121,9 @@ impl<'a> Assigner<'a> {
     }
 
     fn add_networks(&self, node_id: &NodeId, set: &mut AssignmentSet) {
-        let used = || set.tasks.values().filter(|t| !t.status.state.is_terminal());
+        // Also the tasks that the node is not told of yet, because they wait for a volume or a host port. Their
+        // addresses are in the networks already, so they could otherwise join one that the host is just removing.
+        let used = || self.view.tasks_of_node(node_id).filter(|t| !t.status.state.is_terminal());
         let mut wanted: BTreeSet<NetworkId> = used().flat_map(|t| &t.networks).map(|n| n.network_id.clone()).collect();
         wanted.extend(used().flat_map(|t| node_local(self.view, &t.spec.networks)));
         wanted.extend(self.attached.get(node_id).into_iter().flatten().cloned());
