@@ -7,7 +7,7 @@ use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::mounts::HomedMount;
 use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
-use skep_store::{SlotKey, View};
+use skep_store::View;
 
 use super::holders::{candidates, holders};
 use super::record::{Record, is_homeless_somewhere, report};
@@ -130,9 +130,7 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
 fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId> {
     let mounts_it = |task: &Task| TaskMounts::of(view, &used.service, task).names(name);
     let may_run = |task: &Task| task.is_live() && task.status.state >= TaskState::Assigned;
-    let slot = SlotKey::Slot(used.slot?);
-    let tasks = view.tasks_of_slot(&used.service.id, &slot);
-    let tasks = tasks.filter(|task| (may_run(task) || task.has_run()) && mounts_it(task));
+    let tasks = used.tasks.iter().filter(|task| (may_run(task) || task.has_run()) && mounts_it(task));
     let rank = |task: &Task| {
         let runs = task.is_live() && task.status.state == TaskState::Running;
         (runs, task.ran_since.is_some(), task.meta.created_at)

@@ -12,7 +12,7 @@ use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
 use skep_model::volume::{Home, Volume};
 use skep_model::{NodeId, STACK_LABEL, ServiceId, TaskId};
-use skep_store::{SlotKey, View};
+use skep_store::View;
 
 use super::record::report;
 use super::{claims, replicas};
@@ -32,6 +32,8 @@ pub(super) struct Use {
     pub(super) service: Arc<Service>,
     /// `None` if the service has no tasks.
     pub(super) slot: Option<u64>,
+    /// The slot's tasks, also those that have ended.
+    pub(super) tasks: Vec<Arc<Task>>,
     /// Sorted by name.
     pub(super) mounts: Vec<HomedMount>,
     /// The template of its Kubernetes pod, while that waits for a node.
@@ -79,9 +81,14 @@ impl Uses {
         let mut uses = Self::default();
         for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
             let first = uses.all.len();
+            let mut by_slot: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
+            for (slot, task) in view.tasks_of_service(&service.id).filter_map(|task| Some((task.slot?, task))) {
+                by_slot.entry(slot).or_default().push(task.clone());
+            }
             for slot in slots(view, service) {
+                let tasks = slot.and_then(|slot| by_slot.remove(&slot)).unwrap_or_default();
                 let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, slot.unwrap_or(1)));
-                let waiting = waiting_pod(view, service, slot);
+                let waiting = waiting_pod(service, &tasks);
                 // A rollout also makes pods of the earlier template, whose claims may need their first home.
                 if let Some(task) = waiting.as_ref().filter(|task| !service.is_current(task)) {
                     let earlier = claims::resolve(view, &task.spec, mounts::of_task(service, task));
@@ -94,7 +101,7 @@ impl Uses {
                     uses.by_name.entry(of_one_volume[0].name.clone()).or_default().push(uses.all.len());
                 }
                 let waiting_pod = waiting.map(|task| task.spec.clone());
-                uses.all.push(Use { service: service.clone(), slot, mounts, waiting_pod });
+                uses.all.push(Use { service: service.clone(), slot, tasks, mounts, waiting_pod });
             }
             uses.by_service.insert(service.id.clone(), first..uses.all.len());
         }
@@ -216,11 +223,9 @@ pub(super) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
     }
 }
 
-fn waiting_pod(view: &View, service: &Service, slot: Option<u64>) -> Option<Arc<Task>> {
+fn waiting_pod(service: &Service, tasks: &[Arc<Task>]) -> Option<Arc<Task>> {
     service.spec.task.scheduling()?;
-    let key = SlotKey::Slot(slot?);
-    let mut tasks = view.tasks_of_slot(&service.id, &key);
-    tasks.find(|task| task.is_wanted() && task.status.state < TaskState::Assigned).cloned()
+    tasks.iter().find(|task| task.is_wanted() && task.status.state < TaskState::Assigned).cloned()
 }
 
 /// Whether a cordon or a taint keeps a new Kubernetes pod off the node.
