@@ -26,7 +26,7 @@ pub fn git_environment(authorities: &Path) -> io::Result<Vec<(&'static str, Stri
 
 /// Whether git's error output says that the server was busy, slow or away. git passes on the texts of curl and ssh.
 pub fn git_may_succeed_later(errors: &str) -> bool {
-    const SIGNS: [&str; 11] = [
+    const SIGNS: [&str; 12] = [
         "Failed to connect",
         "Connection refused",
         "Connection reset",
@@ -37,9 +37,12 @@ pub fn git_may_succeed_later(errors: &str) -> bool {
         "non-properly terminated",
         "unexpected disconnect",
         "early EOF",
+        "CONNECT aborted",
         "Temporary failure",
     ];
-    let status = errors.split_once("returned error: ").and_then(|(_, rest)| rest.get(..3)?.parse().ok());
+    /// The texts before the status of a server, and before that of a proxy in newer and older versions of curl.
+    const BEFORE_STATUS: [&str; 3] = ["returned error: ", "CONNECT tunnel failed, response ", "Received HTTP code "];
+    let status = BEFORE_STATUS.iter().find_map(|text| errors.split_once(text)?.1.get(..3)?.parse().ok());
     match status {
         Some(status) => crate::retry::is_temporary(status),
         None => SIGNS.iter().any(|sign| errors.contains(sign)),
@@ -60,6 +63,8 @@ mod tests {
         for (said, may_succeed) in [
             ("The requested URL returned error: 429", true),
             ("The requested URL returned error: 503", true),
+            ("CONNECT tunnel failed, response 503", true),
+            ("CONNECT tunnel failed, response 407", false),
             ("Recv failure: Connection reset by peer", true),
             ("Failed to connect to git.test port 443 after 0 ms: Couldn't connect to server", true),
             ("The requested URL returned error: 403; unexpected disconnect while reading", false),

@@ -69,16 +69,20 @@ pub async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
 }
 
 /// Repeats work of several requests while its failure `is_temporary`. Returns the first other result, or the last one
-/// that began within `patience`.
+/// that began within `patience` of the first failure. So a try that hangs until its time-out is repeated, too.
 pub async fn patiently<T, E, Attempt: Future<Output = Result<T, E>>>(
     patience: Duration,
     is_temporary: fn(&E) -> bool,
     attempt: impl Fn() -> Attempt,
 ) -> Result<T, E> {
-    let (deadline, mut pause) = (Instant::now() + patience, Duration::from_secs(1));
+    let (mut first_failure, mut pause) = (None, Duration::from_secs(1));
     loop {
         match attempt().await {
-            Err(error) if is_temporary(&error) && Instant::now() + pause < deadline => {}
+            Err(error) if is_temporary(&error) => {
+                if first_failure.get_or_insert_with(Instant::now).elapsed() + pause >= patience {
+                    return Err(error);
+                }
+            }
             result => return result,
         }
         tokio::time::sleep(pause).await;
@@ -108,6 +112,17 @@ mod tests {
         assert_eq!(during(Duration::from_secs(10), true).await, (true, 15));
         assert_eq!(during(Duration::MAX, true).await, (false, 23));
         assert_eq!(during(Duration::MAX, false).await, (false, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_try_that_hangs_for_longer_than_the_patience_is_repeated_once() {
+        let tries = std::cell::Cell::new(0);
+        let hang = || async {
+            tries.set(tries.get() + 1);
+            tokio::time::timeout(2 * PATIENCE, std::future::pending::<()>()).await
+        };
+        patiently(PATIENCE, |_| true, hang).await.unwrap_err();
+        assert_eq!(tries.get(), 2);
     }
 
     #[test]

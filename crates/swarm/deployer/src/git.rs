@@ -169,7 +169,11 @@ impl Remote {
 
     /// Runs a command that asks the server, and repeats it while that is busy or away.
     async fn ask(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
-        let is_busy = |error: &GitError| matches!(error, GitError::Unreadable(text) if git_may_succeed_later(text));
+        let is_busy = |error: &GitError| match error {
+            GitError::Slow(_) => true,
+            GitError::Unreadable(text) => git_may_succeed_later(text),
+            GitError::Refused(_) => false,
+        };
         patiently(PATIENCE, is_busy, || self.run(arguments, limit)).await
     }
 
