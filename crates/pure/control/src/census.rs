@@ -2,8 +2,8 @@
 //! run, and how a new task has fared.
 //!
 //! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API keep their own policies, but take
-//! the facts from here. Three facts stand in lower crates, because `access` needs them, too: [`Service::is_current`],
-//! [`View::is_lost`] and [`View::is_up`].
+//! the facts from here. Some facts stand in lower crates, because `access` needs them, too: [`Service::is_current`],
+//! [`View::is_lost`], [`View::is_up`] and [`skep_model::task_end`].
 
 mod attempt;
 mod gap;
@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 use skep_model::NodeId;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
+pub(crate) use skep_model::task_end::{has_ended_well, has_failed};
 use skep_store::{SlotKey, View};
 
-pub use self::attempt::has_failed;
-pub(crate) use self::attempt::{Attempt, has_ended_early, has_ended_well, monitor, patience};
+pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
 pub use self::gap::Gap;
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 

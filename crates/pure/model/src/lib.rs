@@ -45,6 +45,7 @@ mod stop_after;
 pub mod storage;
 pub mod take_over;
 pub mod task;
+pub mod task_end;
 pub mod task_error;
 mod task_extras;
 pub mod template;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_control::census::{Census, has_failed};
+use skep_control::census::Census;
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
@@ -13,6 +13,7 @@ use skep_model::pod_status::Failures;
 use skep_model::service::{Mode, PortConfig, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::task_end::has_failed;
 use skep_model::volume::{Volume, mounts};
 use skep_model::workload::{JobOutcome, JobRecord};
 use skep_model::{STACK_LABEL, Timestamp};

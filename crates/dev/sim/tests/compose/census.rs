@@ -239,3 +239,15 @@ fn every_view_names_a_paused_node_that_keeps_an_earlier_version() {
         assert!(said.contains("paused nodes until they are active: node2"), "{said}");
     }
 }
+
+#[test]
+fn an_unchanged_deploy_starts_a_failed_server_again_whatever_its_exit_code() {
+    for end in [TaskState::Failed, TaskState::Complete] {
+        let compose = "services: {web: {image: app, restart: 'no', ports: ['80:80']}}";
+        let mut swarm = Swarm::new(1);
+        swarm.deploy(compose);
+        end_a_task(&mut swarm, end);
+        swarm.deploy(compose);
+        assert_eq!(assert_agreement(&swarm).running, 1, "{end:?}");
+    }
+}

@@ -40,7 +40,7 @@ impl Gap {
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoNode => f.write_str("It runs nowhere and is untried, because no ready, active node fits it."),
+            Self::NoNode => f.write_str("It runs nowhere, because no ready, active node fits it."),
             Self::Paused(names) => {
                 write!(f, "An earlier version stays on paused nodes until they are active: {}.", names.join(", "))
             }

@@ -6,6 +6,7 @@ use skep_model::automation::cron::is_one_off;
 use skep_model::service::{Service, ServiceSpec, UpdateState};
 use skep_model::stack::{Condition, Content};
 use skep_model::task::{Task, TaskState};
+use skep_model::task_end::has_failed;
 use skep_store::apply::same_template;
 use skep_store::{SlotKey, View};
 
@@ -110,8 +111,7 @@ fn has_failed_for_good(view: &View, service: &Service) -> bool {
                 .any(|task| task.status.state == TaskState::Complete || (task.is_live() && !view.is_lost(task)));
         }
         let last = tasks.iter().max_by_key(|task| task.meta.created_at);
-        let has_failed = last.is_some_and(|task| task.status.state.is_failure());
-        has_failed && !tasks.iter().any(|task| task.is_wanted())
+        last.is_some_and(|task| has_failed(service, task)) && !tasks.iter().any(|task| task.is_wanted())
     })
 }
 
