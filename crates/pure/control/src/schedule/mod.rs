@@ -98,7 +98,7 @@ pub(crate) fn assign(view: &View, now: Timestamp, isolation: &Isolation) -> Vec<
                 for &(place, task) in &fixed {
                     placer.outcomes[place] = placer.fixed(view, &mut placement, task);
                 }
-                placer.free(view, &mut placement, &free);
+                placer.free(view, &mut placement, &free, isolation);
                 if relations.may_evict(service) {
                     placer.evict_for(view, &mut placement, &[fixed, free].concat());
                 }
@@ -172,7 +172,7 @@ impl Placer {
     }
 
     /// Places tasks of one template that may run on any node.
-    fn free(&mut self, view: &View, placement: &mut ServicePlacement, tasks: &[(usize, &Task)]) {
+    fn free(&mut self, view: &View, placement: &mut ServicePlacement, tasks: &[(usize, &Task)], isolation: &Isolation) {
         let Some((_, first)) = tasks.first() else { return };
         let requirements = match Requirements::of_task(view, first) {
             Ok(requirements) => requirements,
@@ -185,6 +185,9 @@ impl Placer {
         let mut explanation: Option<String> = None;
         let mut was_surveyed = false;
         for (place, task) in tasks {
+            if isolation.is_abandoned() {
+                return;
+            }
             // A survey is costly, and would find for this pod what it found for its twin.
             if let Some(text) = explanation.as_ref().filter(|_| was_surveyed && task.ordinal().is_none()) {
                 self.outcomes[*place] = Some(Outcome::Waits(text.clone()));

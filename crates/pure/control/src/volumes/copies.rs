@@ -1,5 +1,6 @@
 //! Keeps a task to the nodes that have files in its volumes and folders without a home.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
@@ -14,6 +15,7 @@ use super::history::last_writer;
 use super::holders::{Holders, are_one, candidates, holders, names, sighting};
 use super::record::{is_ready, node_name};
 use super::search::{Role, Sought, sought_by};
+use super::task_mounts::TaskMounts;
 use super::written_folder::{LastWrite, WrittenFolder};
 use crate::fit::fits_statically;
 
@@ -40,15 +42,23 @@ impl Copies {
     /// Decides as if the node `failed` were down.
     pub(super) fn without(view: &View, task: &Task, failed: Option<&NodeId>) -> Self {
         let mut copies = Self::default();
+        let earlier = LazyCell::new(|| earlier_tasks(view, task));
         for sought in sought_by(view, task) {
-            copies.add(view, task, &sought, failed);
+            copies.add(view, task, &sought, &earlier, failed);
         }
         copies
     }
 
-    fn add(&mut self, view: &View, task: &Task, Sought { subject, role }: &Sought, failed: Option<&NodeId>) {
+    fn add(
+        &mut self,
+        view: &View,
+        task: &Task,
+        Sought { subject, role }: &Sought,
+        earlier: &[&Task],
+        failed: Option<&NodeId>,
+    ) {
         let fits = fits_statically(&task.spec);
-        let predecessor = last_use(view, task, subject);
+        let predecessor = last_use(view, earlier, subject);
         let recorded = last_writer(view, task, subject);
         let of_predecessor = predecessor.map(|last| last.node);
         let last = predecessor.or(recorded).map(|last| last.node);
@@ -173,16 +183,23 @@ fn takes_tasks(view: &View, node: &NodeId) -> bool {
     is_ready(view, node) && view.node(node).is_some_and(|node| node.spec.availability == Availability::Active)
 }
 
-/// The node on which the task's predecessor ran with the subject, also if it is removed. The only pod of a Kubernetes
-/// workload may change its slot.
-fn last_use<'a>(view: &'a View, task: &Task, subject: &str) -> Option<LastWrite<'a>> {
-    let service = view.service(&task.service_id)?;
+/// The tasks that have run in the task's place. The only pod of a Kubernetes workload may change its slot.
+fn earlier_tasks<'a>(view: &'a View, task: &Task) -> Vec<&'a Task> {
+    let Some(service) = view.service(&task.service_id) else { return Vec::new() };
     let is_predecessor = |other: &Task| other.slot == task.slot || !has_several_slots(service.spec.mode);
+    view.tasks_of_service(&service.id)
+        .map(|other| &**other)
+        .filter(|other| is_predecessor(other) && other.has_run())
+        .collect()
+}
+
+/// The node on which the last of the earlier tasks ran with the subject, also if it is removed.
+fn last_use<'a>(view: &View, earlier: &[&'a Task], subject: &str) -> Option<LastWrite<'a>> {
+    let service = view.service(&earlier.first()?.service_id)?;
     let had_it = |other: &Task| {
-        mounts::folders_of(service, other).iter().any(|folder| folder.path == subject)
-            || mounts::of_task(service, other).iter().any(|mount| mount.name == subject)
+        TaskMounts::of(view, service, other).names(subject)
+            || mounts::folders_of(service, other).iter().any(|folder| folder.path == subject)
     };
-    let earlier = view.tasks_of_service(&service.id).filter(|other| is_predecessor(other) && other.has_run());
-    let last = earlier.filter(|other| had_it(other)).max_by_key(|other| other.meta.created_at)?;
+    let last = earlier.iter().filter(|other| had_it(other)).max_by_key(|other| other.meta.created_at)?;
     Some(LastWrite { node: last.node_id.as_ref()?, since: last.meta.created_at })
 }

@@ -22,10 +22,13 @@ pub(super) struct StandbyWish {
 
 /// The policy of each mount that writes to the volume. The store has no service with an invalid label.
 fn of_writers<'a>(uses: &'a Uses, name: &'a str) -> impl Iterator<Item = (&'a Service, Policy)> {
-    uses.of_volume(name).flat_map(move |used| {
-        let written = used.mounts_of(name).iter().filter(|mount| mount.is_written);
-        written.filter_map(|mount| Some((&*used.service, Policy::of(&mount.labels, &used.service.spec.labels).ok()?)))
-    })
+    let mounts = uses.of_volume(name).flat_map(|used| used.mounts_of(name).iter().map(|mount| (&*used.service, mount)));
+    let mut written = Vec::from_iter(mounts.filter(|(_, mount)| mount.is_written));
+    // The replicas of a service mostly have the same labels, which need parsing only once.
+    written.dedup_by_key(|&mut (service, mount)| (&service.id, &mount.labels));
+    written
+        .into_iter()
+        .filter_map(|(service, mount)| Some((service, Policy::of(&mount.labels, &service.spec.labels).ok()?)))
 }
 
 /// The policy and the method of a volume's backups. Where services differ, one with a schedule goes first, and then one
