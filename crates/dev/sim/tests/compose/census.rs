@@ -251,3 +251,33 @@ fn an_unchanged_deploy_starts_a_failed_server_again_whatever_its_exit_code() {
         assert_eq!(assert_agreement(&swarm).running, 1, "{end:?}");
     }
 }
+
+#[test]
+fn a_rollback_ends_the_broken_version_and_the_next_deploy_settles_it() {
+    for (image, mode, restart, settled) in [
+        ("app", "replicated", "always", "running"),
+        ("one-shot", "replicated", "no", "exited"),
+        ("one-shot", "global", "no", "exited"),
+        ("app", "replicated-job", "on-failure", "completed"),
+        ("app", "global-job", "on-failure", "completed"),
+    ] {
+        let compose = |image| {
+            json!({"services": {"web": {"image": image, "restart": restart, "deploy": {"mode": mode}}}}).to_string()
+        };
+        let state_at_rest = |swarm: &mut Swarm| {
+            swarm.rest();
+            let overview = listing(swarm.view(), None, &Metrics::default(), Listed::Nothing, swarm.now);
+            String::from_iter(each(&overview.services).map(|(_, row)| row.health.state.clone()))
+        };
+        let mut swarm = Swarm::new(2);
+        swarm.deploy(&compose(image));
+        assert!(matches!(swarm.deploy(&compose("broken")), Outcome::TakenBack { .. }), "{image} {mode}");
+        let ended_at = swarm.now;
+        assert_eq!(state_at_rest(&mut swarm), "rolled back", "{image} {mode}");
+        let has_failed_since =
+            swarm.view().tasks().any(|task| task.status.state.is_failure() && task.status.at > ended_at);
+        assert!(!has_failed_since, "{image} {mode}");
+        assert_eq!(swarm.deploy(&compose(image)), Outcome::Deployed);
+        assert_eq!(state_at_rest(&mut swarm), settled, "{image} {mode}");
+    }
+}

@@ -1,4 +1,5 @@
-//! A swarm in memory whose hosts do at once what they are told.
+//! A swarm in memory whose hosts do at once what they are told. Tasks of the image `broken` fail, and those of
+//! `one-shot` exit with 0.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -259,7 +260,13 @@ impl Swarm {
             }
             let reports = Vec::from_iter(set.tasks.values().filter_map(|task| {
                 let is_failing = self.failing_node.as_ref() == Some(&node.id);
-                let state = if is_failing { TaskState::Failed } else { task.desired_state.min(TaskState::Shutdown) };
+                let image = &task.spec.container.image;
+                let state = match task.desired_state {
+                    _ if is_failing => TaskState::Failed,
+                    TaskState::Running | TaskState::Complete if image.starts_with("broken") => TaskState::Failed,
+                    TaskState::Running if image.starts_with("one-shot") => TaskState::Complete,
+                    desired => desired.min(TaskState::Shutdown),
+                };
                 let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
                 let is_due = !task.status.state.is_terminal() && task.status.state < state;
                 is_due.then(|| TaskReport { task_id: task.id.clone(), status })

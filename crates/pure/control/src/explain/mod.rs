@@ -40,6 +40,7 @@ use skep_store::{SlotKey, View};
 
 use crate::census::{Census, has_ended_well, patience};
 use crate::only_writer::predecessors;
+use crate::stacks::is_rolled_back_job;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
 
@@ -253,9 +254,9 @@ impl<'a> ServiceContext<'a> {
     /// Reports slots whose last task ended, together where the error is the same.
     fn ended(&self, out: &mut Vec<Finding>) {
         let ended = |t: &Task| t.status.state.ended_by_itself() && self.service.is_current(t);
-        let mut slots: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
+        let mut slots: BTreeMap<Option<SlotKey>, Vec<Arc<Task>>> = BTreeMap::new();
         for task in &self.tasks {
-            slots.entry(task.slot_name()).or_default().push(task.clone());
+            slots.entry(SlotKey::of(task)).or_default().push(task.clone());
         }
         let mut causes: BTreeMap<(Topic, String), Vec<End>> = BTreeMap::new();
         for tasks in slots.values_mut() {
@@ -312,6 +313,7 @@ impl<'a> ServiceContext<'a> {
                 RestartCondition::OnFailure if tasks.iter().all(|t| t.status.state == TaskState::Complete) => {
                     "the restart condition is on-failure".into()
                 }
+                _ if is_rolled_back_job(self.view, self.service) => "its deploy was rolled back".to_owned(),
                 _ if policy.max_attempts > 0 => format!(
                     "it has used up its {}",
                     count(usize::try_from(policy.max_attempts).unwrap_or(usize::MAX), "restart attempt")

@@ -12,7 +12,7 @@ use skep_store::{Change, SlotKey};
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
 use crate::census::NodeSlot;
-use crate::stacks::{is_barred_migration, is_migration};
+use crate::stacks::{is_barred_migration, is_migration, is_rolled_back_job};
 
 impl ServiceReconciler<'_> {
     /// Removes tasks of earlier runs that have not ended.
@@ -25,14 +25,18 @@ impl ServiceReconciler<'_> {
         }
     }
 
-    /// Removes the tasks without a node of a migration that must not begin. Returns whether the service is one.
+    /// Ends the waiting tasks of a job that must start no more. Returns whether the service is one.
     pub(super) fn holds_back(&mut self, service: &Service) -> bool {
         let view = self.plan.view().clone();
-        if !is_barred_migration(&view, service) {
+        if !is_barred_migration(&view, service) && !is_rolled_back_job(&view, service) {
             return false;
         }
-        for task in view.tasks_of_service(&service.id).filter(|task| task.node_id.is_none()) {
-            self.plan.push(Change::RemoveTask { task_id: task.id.clone() });
+        for task in view.tasks_of_service(&service.id) {
+            if task.node_id.is_none() {
+                self.plan.push(Change::RemoveTask { task_id: task.id.clone() });
+            } else if task.desired_state == TaskState::Ready && task.start_after.is_some() {
+                self.desire(&task.id, TaskState::Shutdown);
+            }
         }
         true
     }

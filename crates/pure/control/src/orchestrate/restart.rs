@@ -13,7 +13,7 @@ use super::slot::{Slot, slots, version_on_trial};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over};
 use crate::census::may_keep;
 use crate::plan::Plan;
-use crate::stacks::is_migration;
+use crate::stacks::{is_migration, is_rolled_back_job};
 use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
@@ -41,7 +41,7 @@ impl ServiceReconciler<'_> {
                 if self.waits_for_its_node(service, &task) || stays_for_its_move(self.plan.view(), &task) {
                     continue;
                 }
-                if is_migration(self.plan.view(), service) {
+                if is_migration(self.plan.view(), service) || is_rolled_back_job(self.plan.view(), service) {
                     // It may finish on a draining node. It gets no successor, because it may have run.
                     if task.status.state.is_terminal() || self.plan.view().is_lost(&task) {
                         self.desire(&task.id, TaskState::Shutdown);

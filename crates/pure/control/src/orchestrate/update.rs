@@ -19,7 +19,7 @@ use super::restart::extra_grace;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
 use crate::census::{has_ended_early, has_ended_well, may_keep, patience, takes_new_tasks};
-use crate::stacks::is_rolling_out;
+use crate::stacks::{is_deployed, is_rolling_out};
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// Progress of one slot.
@@ -123,7 +123,7 @@ impl ServiceReconciler<'_> {
             let runs = |t: &Task| t.is_ready() && stays(t);
             let is_new = |t: &Task| service.is_current(t);
             // A chore may end before anybody has seen it run.
-            let is_done = |t: &Arc<Task>| is_new(t) && has_ended_well(service, t) && is_rolling_out(view, service);
+            let is_done = |t: &Arc<Task>| is_new(t) && has_ended_well(service, t) && is_deployed(view, service);
             if slot.tasks.iter().any(is_done) {
                 let old = Vec::from_iter(live.iter().filter(|t| !is_new(t)).map(|t| t.id.clone()));
                 old.iter().for_each(|id| self.desire(id, TaskState::Shutdown));
@@ -320,7 +320,7 @@ fn failure<'a>(
     // An update of a global service goes on without the nodes that are down.
     let is_awaited = |t: &Task| t.is_live() && (t.slot.is_some() || !view.is_lost(t));
     // Compose takes an exit with 0 for the end of the work, Swarm for a failure.
-    let is_excused = |t: &Task| has_ended_well(service, t) && is_rolling_out(view, service);
+    let is_excused = |t: &Task| has_ended_well(service, t) && is_deployed(view, service);
     attempts(service, slot).find_map(|task| {
         if (has_ended_early(task, monitor) && !is_excused(task)) || task.early_failures(monitor).is_some() {
             Some((task, format!("failure or early termination of task {}", task.id)))
