@@ -207,7 +207,7 @@ impl App {
                 Err(error) => return error.into_response(),
             }
         }
-        let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+        let reads = route.only_reads || matches!(*request.method(), Method::GET | Method::HEAD);
         // A change counts for its caller until it ends, also if the client has gone.
         let ticket = request.extensions().get::<Arc<Ticket>>().cloned();
         let call = route.call(request, self.state.clone()).inspect(move |_| drop(ticket));

@@ -58,6 +58,8 @@ pub(crate) struct Route {
     /// For [`Need::AnyStack`]: the body names the objects, so only the door can refuse an operator.
     pub(crate) names_objects_in_body: bool,
     pub(crate) forward: Forward,
+    /// It changes nothing although it is no `GET`, so it is cancelled when its client leaves.
+    pub(crate) only_reads: bool,
     /// The response names a new exec, whose node and owner must be remembered.
     pub(crate) creates_exec: bool,
     /// Removes from the response what only admins may see.
@@ -101,6 +103,7 @@ impl Route {
             is_audited: !matches!(need, Need::Nothing | Need::Read),
             names_objects_in_body: false,
             forward: Forward::Never,
+            only_reads: false,
             creates_exec: false,
             redaction: None,
             shape: |_| None,
@@ -122,6 +125,10 @@ impl Route {
 
     pub(crate) fn forward(self, forward: Forward) -> Self {
         Self { forward, ..self }
+    }
+
+    pub(crate) fn only_reads(self) -> Self {
+        Self { only_reads: true, ..self }
     }
 
     pub(crate) fn creates_exec(self) -> Self {

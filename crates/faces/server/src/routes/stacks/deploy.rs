@@ -44,12 +44,16 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<Bundle>()
                 .returns::<CheckReply>(),
         ),
-        post("/skep/stacks/{name}/plan", Need::Stack, plan).unaudited().body(MAX_BUNDLE_JSON_BYTES).manual(
-            with_options(doc("Returns what a deploy of Compose files would do."))
-                .query("base", BASE)
-                .takes::<Bundle>()
-                .returns::<StackPlan>(),
-        ),
+        post("/skep/stacks/{name}/plan", Need::Stack, plan)
+            .only_reads()
+            .unaudited()
+            .body(MAX_BUNDLE_JSON_BYTES)
+            .manual(
+                with_options(doc("Returns what a deploy of Compose files would do."))
+                    .query("base", BASE)
+                    .takes::<Bundle>()
+                    .returns::<StackPlan>(),
+            ),
         post("/skep/stacks/{name}/deploy", Need::Stack, deploy).body(MAX_BUNDLE_JSON_BYTES).manual(
             with_options(doc("Makes a revision from Compose files, which the leader then deploys."))
                 .query("base", BASE)
@@ -57,9 +61,16 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<Bundle>()
                 .returns::<DeployReply>(),
         ),
-        post("/skep/stacks/{name}/rollback/plan", Need::Stack, plan_rollback).unaudited().body(FORM_BYTES).manual(
-            doc("Returns what a rollback would do.").query("to", TO).query("leave-data", LEAVE).returns::<StackPlan>(),
-        ),
+        post("/skep/stacks/{name}/rollback/plan", Need::Stack, plan_rollback)
+            .only_reads()
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(
+                doc("Returns what a rollback would do.")
+                    .query("to", TO)
+                    .query("leave-data", LEAVE)
+                    .returns::<StackPlan>(),
+            ),
         post("/skep/stacks/{name}/rollback", Need::Stack, roll_back).body(FORM_BYTES).manual(
             doc("Makes a revision with the content of an earlier one.")
                 .query("to", TO)

@@ -33,7 +33,7 @@ const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/skep/stacks/{name}/git/plan", Need::Stack, plan).body(MAX_REQUEST_BYTES).manual(
+        post("/skep/stacks/{name}/git/plan", Need::Stack, plan).only_reads().body(MAX_REQUEST_BYTES).manual(
             with_options(doc("Returns what a deploy from git would do.")).takes::<GitRequest>().returns::<StackPlan>(),
         ),
         post("/skep/stacks/{name}/git", Need::Stack, deploy).body(MAX_REQUEST_BYTES).manual(
