@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_image::{Artifact, ArtifactOptions, Digest, Subtree, normalize_platform};
+use skep_image::{Artifact, ArtifactOptions, Digest, ImageError, Subtree, normalize_platform};
 use skep_model::reference::Reference;
 use skep_os::locked;
+use skep_outbound::retry::{PATIENCE, patiently};
 
 use crate::cache::inline;
 use crate::error::{Result, invalid, unsupported};
@@ -229,8 +230,9 @@ impl Export<'_> {
         }
         for name in names {
             let login = self.job.login(name).await?;
-            let pushed =
-                task.transfer(|progress| self.job.images().push_artifact(artifact, name, login, progress)).await;
+            let push =
+                || task.transfer(|progress| self.job.images().push_artifact(artifact, name, login.clone(), progress));
+            let pushed = patiently(PATIENCE, ImageError::may_pass, push).await;
             pushed.map_err(|error| crate::error::BuildError::from(error).context(format!("failed to push {name}")))?;
             let descriptor = artifact.descriptor();
             let digest = descriptor["digest"].as_str().unwrap_or_default();
