@@ -1,9 +1,12 @@
-//! A node or a registry that is only slow or busy is not taken for one that lacks the image.
+//! A node or a registry that is only slow or busy is not taken for one that lacks the image, and slow work ends
+//! with its client.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
+use skep_e2e::build::Context;
 use skep_e2e::shell::Shell;
-use skep_e2e::{Following, Lab, Registry, busybox_tar};
+use skep_e2e::{Following, Lab, Registry, SOON, busybox_tar};
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
@@ -88,4 +91,35 @@ fn a_deploy_and_a_build_outlast_a_registry_that_restarts() {
     for mut command in waiting {
         assert_eq!(command.await_end(), 0, "{}", command.seen());
     }
+}
+
+#[test]
+fn a_missing_image_is_reported_with_the_nodes_that_are_down() {
+    let Some(shell) = swarm(1, 1) else { return };
+    shell.lab.lab(&["kill", "node2"]).ok();
+    shell.soon("docker node ls", "Down");
+    Project::new(&shell, "shop", &compose("app"));
+    shell.sh(&format!("cd shop; {DEPLOY}")).fails("A node that is down may have it: node2");
+}
+
+/// The plan waits for a server that never answers, which git would do for 30 s.
+#[test]
+fn a_plan_ends_when_its_client_leaves() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let server = TcpListener::bind((shell.lab.machine_address(), 0)).unwrap();
+    let plan = format!("exec $SKEP stack plan -p shop --git http://{}/shop#main", server.local_addr().unwrap());
+    let client = Following::start(shell.script(&plan));
+    let (mut from_git, _) = server.accept().unwrap();
+    drop(client);
+    from_git.set_read_timeout(Some(SOON)).unwrap();
+    std::io::copy(&mut from_git, &mut std::io::sink()).expect("git is ended");
+}
+
+#[test]
+fn a_build_outlasts_a_registry_that_is_busy_with_its_push() {
+    let Some((shell, _registry)) = with_a_busy_registry() else { return };
+    let Some(context) = Context::buildkit(&shell.lab) else { return };
+    context.write("Dockerfile", "FROM scratch\nCOPY f /");
+    context.docker("build --push -t node1:5001/pushed .").ok();
+    shell.says("grep ' 503 ' busy.log", "/pushed/manifests/latest");
 }

@@ -56,7 +56,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     let on_uploaded = Request { view: &after, ..*request };
 
     let base = present.base();
-    let mut pins = Pins::new(deployment, request.facts);
+    let mut pins = Pins::new(deployment, request.view, request.facts);
     for (name, service) in members::sources_first(wish) {
         let contents = [&*base].into_iter().chain(present.good.map(|good| &good.content));
         let earlier = Vec::from_iter(contents.filter_map(|content| members::earlier_entry(content, name, service)));

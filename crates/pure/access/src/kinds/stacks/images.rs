@@ -10,6 +10,7 @@ use skep_model::stack::StackService;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
 use skep_model::task::ContainerSpec;
 use skep_model::volume::database;
+use skep_store::View;
 
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Facts, ImageQuery, MissingImage};
@@ -25,6 +26,7 @@ pub(super) struct Pin {
 
 pub(super) struct Pins<'a> {
     deployment: &'a Deployment,
+    view: &'a View,
     facts: &'a Facts,
     /// The lookups that the facts lack, with their credentials.
     lacking: BTreeMap<ImageQuery, Option<SecretBytes>>,
@@ -36,9 +38,17 @@ pub(super) fn credentials_for(image: &Reference, container: &ContainerSpec) -> O
     container.image.parse::<Reference>().is_ok_and(|own| own.name() == image.name()).then(|| credentials.clone())
 }
 
+/// Returns a further sentence for the error about a missing image, if nodes are down.
+fn unasked_nodes(view: &View) -> String {
+    const MAX_NAMED: usize = 5;
+    let down = view.nodes().filter(|node| view.is_down(&node.id)).take(MAX_NAMED);
+    let names = Vec::from_iter(down.map(|node| node.description.hostname.as_str())).join(", ");
+    if names.is_empty() { names } else { format!(". A node that is down may have it: {names}") }
+}
+
 impl<'a> Pins<'a> {
-    pub(super) fn new(deployment: &'a Deployment, facts: &'a Facts) -> Self {
-        Self { deployment, facts, lacking: BTreeMap::new() }
+    pub(super) fn new(deployment: &'a Deployment, view: &'a View, facts: &'a Facts) -> Self {
+        Self { deployment, view, facts, lacking: BTreeMap::new() }
     }
 
     /// `earlier` has the service's entries whose pins may be kept, the best first. While a lookup is lacking, the
@@ -158,12 +168,14 @@ impl<'a> Pins<'a> {
             ))),
             Some(Err(MissingImage::WithoutRegistry(reason))) => Err(Denied::MissingImage(format!(
                 "cannot find the image {} on the nodes, and cannot ask its registry: {reason}. Check its name, and \
-                 that this manager reaches the registry",
-                query.image.familiar()
+                 that this manager reaches the registry{}",
+                query.image.familiar(),
+                unasked_nodes(self.view)
             ))),
             Some(Err(MissingImage::NotFound(reason))) => Err(Denied::MissingImage(format!(
-                "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth",
-                query.image.familiar()
+                "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth{}",
+                query.image.familiar(),
+                unasked_nodes(self.view)
             ))),
             Some(Ok(found)) => {
                 let digest = query.image.digest.clone().or_else(|| found.digest.clone());
