@@ -7,6 +7,7 @@
 
 mod attempt;
 mod gap;
+mod rollbacks;
 mod slots;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use skep_store::{SlotKey, View};
 
 pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
 pub use self::gap::Gap;
+pub use self::rollbacks::{is_rolled_back_job, standing_rollback};
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 
 /// The numbers of `docker service ls`, as in swarmkit's `ListServiceStatuses`, and two that judge them.
@@ -97,8 +99,9 @@ pub fn desired_nodes<'a>(view: &'a View, service: &Service) -> BTreeSet<&'a Node
         }
     }
     let slots = NodeSlots::of(view, service);
+    let starts_tasks = !is_rolled_back_job(view, service);
     let desired = view.nodes().filter(|node| match slots.on(node) {
-        NodeSlot::Open => live.contains(&node.id) || !done.contains(&node.id),
+        NodeSlot::Open => live.contains(&node.id) || (starts_tasks && !done.contains(&node.id)),
         NodeSlot::Frozen => live.contains(&node.id),
         NodeSlot::Closed | NodeSlot::Unfit => false,
     });

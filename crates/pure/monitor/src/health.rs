@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_control::census::{Census, Gap};
+use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::overview::{Health, ServiceRow, Tone};
@@ -28,8 +28,6 @@ pub(crate) fn stopped(text: &str) -> String {
 pub(crate) struct Deploy {
     pub(crate) revision: u64,
     pub(crate) is_removed: bool,
-    /// The end of its deploy, if that has succeeded. It settles the services' earlier rollbacks.
-    deployed_at: Option<Timestamp>,
     /// The steps of a rollout that is under way, by the service's name.
     pub(crate) steps: BTreeMap<String, Step>,
     /// The service that failed, and the state of the revision.
@@ -42,9 +40,7 @@ impl Deploy {
             true => skep_control::stacks::progress(view, stack.name, now),
             false => Vec::new(),
         };
-        let ended = stack.status.ended.get(&stack.spec.wanted);
         Self {
-            deployed_at: ended.filter(|ended| ended.outcome == Outcome::Deployed).map(|ended| ended.at),
             revision: stack.status.rollout.as_ref().map_or(stack.spec.wanted, |rollout| rollout.revision),
             is_removed: stack.spec.is_removed,
             steps: steps.into_iter().map(|service| (service.name, service.step)).collect(),
@@ -197,13 +193,14 @@ pub(crate) fn of_service(
     if let Some(gap) = Gap::of(view, service) {
         return health("needs attention", Tone::Warning, gap.to_string());
     }
-    let deployed_at = deploy.and_then(|deploy| deploy.deployed_at);
-    let unsettled = update.filter(|update| deployed_at.is_none_or(|at| at <= update.started_at));
     match service.spec.mode.is_job() {
         true if has_completed => health("completed", Tone::Good, ""),
+        true if census.running == 0 && is_rolled_back_job(view, service) => {
+            health("rolled back", Tone::Warning, "Its deploy was rolled back before it had completed.")
+        }
         true => health("running", Tone::Busy, "The job has not completed yet."),
         false if census.missing > 0 => health("starting", Tone::Busy, finding.unwrap_or_default()),
-        false if unsettled.is_some_and(|update| update.state == UpdateState::RollbackCompleted) => {
+        false if standing_rollback(view, service).is_some() => {
             health("rolled back", Tone::Warning, "Its last update was rolled back.")
         }
         false if problem.is_some() => health("needs attention", Tone::Warning, problem.cloned().unwrap_or_default()),

@@ -2,9 +2,10 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use skep_access::{Intent, StackRollback};
 use skep_control::census::Census;
 use skep_control::stacks::{is_healthy, progress};
-use skep_control::{explain_tasks, membership};
+use skep_control::{explain, explain_tasks, membership};
 use skep_kube::Scope;
 use skep_kubeapi::catalog::by_plural;
 use skep_model::assignment::TaskReport;
@@ -25,6 +26,7 @@ const NODES: u8 = 4;
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Stays,
+    Returns,
     IsPaused,
     IsDrained,
     Dies,
@@ -67,6 +69,7 @@ fn befall(swarm: &mut Swarm, fates: &[Fate]) {
         };
         let changes = match fate {
             Fate::Stays => continue,
+            Fate::Returns => with(Availability::Active),
             Fate::IsPaused => with(Availability::Pause),
             Fate::IsDrained => with(Availability::Drain),
             Fate::Dies => Vec::from_iter(membership::down(swarm.view(), &node.id, "heartbeat failure", swarm.now)),
@@ -279,5 +282,23 @@ fn a_rollback_ends_the_broken_version_and_the_next_deploy_settles_it() {
         assert!(!has_failed_since, "{image} {mode}");
         assert_eq!(swarm.deploy(&compose(image)), Outcome::Deployed);
         assert_eq!(state_at_rest(&mut swarm), settled, "{image} {mode}");
+        assert_eq!(explain(swarm.view(), &the_service(&swarm), swarm.now).findings, []);
     }
+}
+
+#[test]
+fn a_node_that_returns_after_a_rollback_does_not_run_the_withdrawn_job() {
+    let compose = |image| {
+        json!({"services": {"job": {"image": image, "deploy": {"mode": "global-job"}}, "web": {"image": image}}})
+            .to_string()
+    };
+    let mut swarm = Swarm::new(2);
+    swarm.deploy(&compose("old"));
+    befall(&mut swarm, &[Fate::IsDrained]);
+    swarm.deploy(&compose("new"));
+    swarm.write(&Intent::RollBackStack(StackRollback { stack: STACK.into(), ..StackRollback::default() }), false);
+    swarm.rest();
+    befall(&mut swarm, &[Fate::Returns]);
+    let census = Census::of(swarm.view(), swarm.view().service_named("shop_job").unwrap());
+    assert_eq!((census.completed, census.missing), (1, 0));
 }

@@ -38,9 +38,8 @@ use skep_model::task_error::SUBNET_OVERLAPS;
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use crate::census::{Census, has_ended_well, patience};
+use crate::census::{Census, has_ended_well, is_rolled_back_job, patience};
 use crate::only_writer::predecessors;
-use crate::stacks::is_rolled_back_job;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
 

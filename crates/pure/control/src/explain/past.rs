@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::service::UpdateState;
-use skep_model::task::{MountKind, Task};
+use skep_model::task::{MountKind, Task, TaskState};
 use skep_model::task_error::OOM_KILLED;
 use skep_model::volume::mounts::is_node_scoped;
 
+use super::advice::EXIT_0;
 use super::words::{count, hosts, span};
 use super::{ServiceContext, finding};
+use crate::census::{has_failed, standing_rollback};
 use crate::only_writer::own_storage;
 
 /// Time for which repeated failures, or one for lack of memory, make a running service unwell.
@@ -29,10 +30,7 @@ impl ServiceContext<'_> {
 
     fn rollback(&self) -> Option<Finding> {
         let name = self.name();
-        let update = self.service.update_status.as_ref()?;
-        if update.state != UpdateState::RollbackCompleted {
-            return None;
-        }
+        let update = standing_rollback(self.view, self.service)?;
         let ago = span(self.now.since(update.completed_at.unwrap_or(update.started_at)));
         let undone = self.tasks.iter().filter(|task| *task.spec != self.service.spec.task);
         let newest_version = undone.clone().map(|task| task.spec_version).max();
@@ -52,10 +50,10 @@ impl ServiceContext<'_> {
         let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
         let failed = self.with(|task| {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
-            is_current && task.status.state.is_failure() && self.now.since(task.status.at) < REMEMBERED
+            is_current && has_failed(self.service, task) && self.now.since(task.status.at) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
-        let error = &last.status.error;
+        let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.error };
         let says = format!(
             "{} failed recently: {error} ({}, the last one {} ago). It runs again.",
             last.slot_name(),

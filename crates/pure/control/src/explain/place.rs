@@ -13,7 +13,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
-use crate::census::{Census, Gap};
+use crate::census::{Census, Gap, is_rolled_back_job};
 use crate::fit::{Check, Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
@@ -92,6 +92,11 @@ impl ServiceContext<'_> {
             _ if is_job && self.tasks.iter().any(|task| task.status.state == TaskState::Running) => {
                 finding(Topic::Starting, "The job is still running.", "")
             }
+            _ if is_rolled_back_job(self.view, self.service) => finding(
+                Topic::Update,
+                "It starts no more tasks, because its deploy was rolled back.",
+                "Deploy again to run it.",
+            ),
             _ => finding(Topic::Starting, "The leader has not processed it yet.", ""),
         }
     }

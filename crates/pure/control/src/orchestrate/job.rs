@@ -11,8 +11,8 @@ use skep_store::{Change, SlotKey};
 
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
-use crate::census::NodeSlot;
-use crate::stacks::{is_barred_migration, is_migration, is_rolled_back_job};
+use crate::census::{NodeSlot, is_rolled_back_job};
+use crate::stacks::{is_barred_migration, is_migration};
 
 impl ServiceReconciler<'_> {
     /// Removes tasks of earlier runs that have not ended.

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
-use skep_model::automation::cron::is_one_off;
 use skep_model::service::Service;
-use skep_model::stack::{Content, Origin, Phase, Revision, Stack};
+use skep_model::stack::{Content, Origin, Phase, Stack};
 use skep_model::task::Task;
 use skep_store::View;
 
@@ -27,26 +26,6 @@ pub(crate) fn is_rolling_out(view: &View, service: &Service) -> bool {
 pub(crate) fn is_deployed(view: &View, service: &Service) -> bool {
     let stack = stack_of(service).and_then(|stack| view.get::<Stack>(stack));
     stack.is_some_and(|stack| stack.status.rollout.is_some() || !stack.spec.is_edited)
-}
-
-/// Whether the service is a job of a deploy that was rolled back. It keeps that spec, because writing the old one would
-/// run the job. So it must start no more tasks.
-pub(crate) fn is_rolled_back_job(view: &View, service: &Service) -> bool {
-    if !is_one_off(&service.spec) {
-        return false;
-    }
-    let Some(stack) = stack_of(service).and_then(|stack| view.get::<Stack>(stack)) else { return false };
-    let has_spec = |revision: &Revision| {
-        revision.content.services.get(&service.spec.name).is_some_and(|entry| entry.spec == service.spec)
-    };
-    let has_failed = |revision: &Revision| match &stack.status.rollout {
-        Some(rollout) if rollout.revision == revision.number => matches!(rollout.phase, Phase::TakingBack { .. }),
-        Some(_) | None => {
-            stack.status.ended.get(&revision.number).is_some_and(|ended| ended.outcome.failure().is_some())
-        }
-    };
-    view.last_good(stack.name).is_some_and(|good| !has_spec(good))
-        && view.revisions(stack.name).into_iter().rfind(|revision| has_spec(revision)).is_some_and(has_failed)
 }
 
 /// Whether the service's stack is returning to an earlier revision, after a failure or on request.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_control::census::Gap;
+use skep_control::census::{Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
 use skep_model::explain::{Finding, Topic};
@@ -156,6 +156,9 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
         let (step, tone, detail) = match outcome {
             _ if outcome.failure().is_some_and(|failure| failure.service == name) => ("failed", Tone::Bad, ""),
             Outcome::Deployed => ("done", Tone::Good, service.map_or("", |live| why_without_tasks(view, live))),
+            Outcome::TakenBack { .. } if is_rolled_back_job(view, service?) => {
+                ("done", Tone::Idle, "was started with the new version, which is not undone")
+            }
             Outcome::TakenBack { .. } => service.map(|_| ("done", Tone::Idle, "as before"))?,
             _ if is_healthy(view, service?) => ("done", Tone::Idle, ""),
             _ => ("starting", Tone::Warning, ""),
