@@ -140,4 +140,4 @@ build() {
 }
 
 # In one command: built apart, the programs would have other variants of their dependencies than the tests.
-build_tests() { as_builder cargo build --workspace --locked --tests --bins; }
+build_tests() { as_builder cargo build --workspace --locked --keep-going --all-targets; }
