@@ -20,6 +20,7 @@ mod http;
 mod idle;
 mod kubernetes;
 mod lab;
+mod machine;
 mod network;
 mod overlays;
 mod plots;
@@ -189,6 +190,7 @@ type Figures = BTreeMap<String, Vec<f64>>;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let options = &options.at_their_size();
+    println!("{}", machine::describe()?);
     if options.size == Size::Tenth {
         println!("All sizes are a tenth of what the names of the figures say.");
     }
