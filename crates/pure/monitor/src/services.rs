@@ -118,15 +118,20 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.
 fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Finding> {
     skep_control::explain_tasks(view, service, now).findings.into_iter().next().or_else(|| {
-        let ended = failed_tasks(view, service).map(|task| (task.status.at, &task.status.error, task));
-        let in_place = current_tasks(view, service)
-            .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, &failures.last, task)));
-        let (_, error, task) = ended.chain(in_place).max_by_key(|(at, ..)| *at)?;
+        let (_, error, task) = last_failure(view, service)?;
         let has_exited = task.status.state == TaskState::Complete;
         let error = if has_exited { "it exited with code 0, but is meant to keep running" } else { error };
         let says = format!("{} failed recently: {error}.", task_name(view, task));
         Some(Finding { about: Topic::Failing, says, advice: String::new() })
     })
+}
+
+/// Returns the time, the error and the task of the newest failure.
+pub(crate) fn last_failure<'a>(view: &'a View, service: &'a Service) -> Option<(Timestamp, &'a String, &'a Task)> {
+    let ended = failed_tasks(view, service).map(|task| (task.status.at, &task.status.error, task));
+    let in_place = current_tasks(view, service)
+        .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, &failures.last, task)));
+    ended.chain(in_place).max_by_key(|(at, ..)| *at)
 }
 
 fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {

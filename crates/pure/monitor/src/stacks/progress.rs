@@ -18,7 +18,7 @@ use skep_store::View;
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
-use crate::services::task_name;
+use crate::services::{last_failure, service_row, task_name};
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -238,25 +238,37 @@ fn for_report(finding: Finding, has_task: bool) -> Option<Finding> {
 
 /// Returns the end of a deploy that changed nothing, or `None` if the newest revision is still being deployed.
 pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
-    if view.get::<Stack>(name).is_some_and(|stack| stack.spec.is_busy(stack.status)) {
+    let stack = view.get::<Stack>(name);
+    if stack.as_ref().is_some_and(|stack| stack.spec.is_busy(stack.status)) {
         return None;
     }
-    let unwell = view.services_of(name).filter(|service| !is_healthy(view, service));
-    let notes = Vec::from_iter(unwell.map(|service| {
-        let explained = skep_control::explain_tasks(view, service, now);
-        let reason = explained.findings.first().map_or("", |finding| &finding.says);
-        format!("{} {reason}", explained.summary).trim_end().to_owned()
-    }));
-    let gap = |service: &Service| Some(format!("{}: {}", service.spec.name, Gap::of(view, service)?));
-    let gaps = Vec::from_iter(view.services_of(name).filter_map(|service| gap(service)));
-    let (outcome, exit_code) = match notes.is_empty() {
-        true if !gaps.is_empty() => (health("unchanged", Tone::Warning, "Nothing has changed."), DEPLOYED),
+    let deployed_at = stack.and_then(|stack| stack.status.ended.values().map(|ended| ended.at).max());
+    let (mut faults, mut warnings) = (Vec::new(), Vec::new());
+    for service in view.services_of(name) {
+        warnings.extend(Gap::of(view, service).map(|gap| format!("{}: {gap}", service.spec.name)));
+        if !is_healthy(view, service) {
+            let explained = skep_control::explain_tasks(view, service, now);
+            let reason = explained.findings.first().map_or("", |finding| &finding.says);
+            faults.push(format!("{} {reason}", explained.summary).trim_end().to_owned());
+            continue;
+        }
+        // A task that keeps crashing is healthy between two crashes.
+        let row = service_row(view, service, None, now);
+        if row.failing {
+            // The last deploy has accepted the failures before its end, such as exits until a database answered.
+            let has_failed_since = last_failure(view, service).map(|(at, ..)| at) > deployed_at;
+            let notes = if has_failed_since { &mut faults } else { &mut warnings };
+            notes.push(format!("{}: {}", row.name, row.health.summary));
+        }
+    }
+    let (outcome, exit_code) = match faults.is_empty() {
+        true if !warnings.is_empty() => (health("unchanged", Tone::Warning, "Nothing has changed."), DEPLOYED),
         true => (health("unchanged", Tone::Good, "Nothing has changed, and all services are healthy."), DEPLOYED),
         false => {
             (health("unhealthy", Tone::Bad, "Nothing has changed, but not all services are healthy."), NOT_HEALTHY)
         }
     };
-    Some(DeployEnd { outcome, exit_code, notes: [notes, gaps].concat() })
+    Some(DeployEnd { outcome, exit_code, notes: [faults, warnings].concat() })
 }
 
 /// Returns the progress of a deployed revision while it is not known that every host routes to its tasks.
