@@ -227,13 +227,55 @@ fn views_after_an_update(deploy: &Value, fate: Fate) -> [String; 4] {
 }
 
 #[test]
-fn every_view_says_that_a_global_service_runs_nowhere() {
-    let deploy = json!({"mode": "global", "placement": {"constraints": ["node.hostname==node2"]}});
-    for fate in [Fate::Dies, Fate::IsDrained] {
+fn every_view_says_that_a_global_service_or_job_runs_nowhere() {
+    for (mode, fate) in [("global", Fate::Dies), ("global", Fate::IsDrained), ("global-job", Fate::IsDrained)] {
+        let deploy = json!({"mode": mode, "placement": {"constraints": ["node.hostname==node2"]}});
         for said in views_after_an_update(&deploy, fate) {
             assert!(said.contains("runs nowhere") || said.contains("running on no node"), "{said}");
         }
     }
+}
+
+#[test]
+fn no_service_starts_before_its_global_dependency_has_run_somewhere() {
+    for (mode, condition) in [("global", "service_healthy"), ("global-job", "service_completed_successfully")] {
+        let deploy = json!({"mode": mode, "placement": {"constraints": ["node.hostname==node2"]}});
+        let compose = |other_image| {
+            let first = json!({"image": "app", "healthcheck": {"test": "true"}, "deploy": deploy});
+            let web = json!({"image": "app", "depends_on": {"first": {"condition": condition}}});
+            json!({"services": {"first": first, "web": web, "other": {"image": other_image}}}).to_string()
+        };
+        let mut swarm = Swarm::new(1);
+        let plan = swarm.plan(&compose("old"));
+        assert!(plan.services.iter().any(|service| service.problems.concat().contains("runs nowhere")), "{plan:?}");
+        let outcome = swarm.deploy(&compose("old"));
+        assert!(outcome.failure().is_some_and(|failure| failure.reason.contains("node fits it")), "{outcome:?}");
+        assert!(swarm.view().service_named("shop_web").is_none());
+
+        swarm.join(2);
+        swarm.rest();
+        assert_eq!(swarm.deploy(&compose("old")), Outcome::Deployed, "{mode}");
+        befall(&mut swarm, &[Fate::Dies]);
+        assert_eq!(swarm.deploy(&compose("new")), Outcome::Deployed, "an unchanged service does not wait: {mode}");
+    }
+}
+
+#[test]
+fn an_unchanged_deploy_fails_between_the_crashes_of_a_loop() {
+    let end = |swarm: &Swarm| skep_monitor::stacks::progress::unchanged(swarm.view(), STACK, swarm.now).unwrap();
+    let mut swarm = Swarm::new(1);
+    swarm.deploy("services: {web: {image: app, restart: always}}");
+    swarm.rest();
+    swarm.crash("web");
+    assert_eq!(end(&swarm).exit_code, 0);
+    swarm.crash("web");
+    assert_eq!(end(&swarm).exit_code, 4);
+    assert!(end(&swarm).notes.concat().contains("failed recently"));
+
+    swarm.deploy("services: {web: {image: app, restart: always}, other: {image: app}}");
+    assert_eq!((end(&swarm).exit_code, end(&swarm).outcome.tone), (0, Tone::Warning));
+    swarm.rest();
+    assert_eq!(end(&swarm).outcome.tone, Tone::Good);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! What keeps a global service from running its template, although no task has failed. No deploy waits for it, since
-//! only the owner can end it, so every view has to name it.
+//! The reasons why a global service or job does not run its template, although no task has failed. Only the owner can
+//! end them, so every view names them, and a deploy waits only if another service depends on this one.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use skep_model::node::Availability;
 use skep_model::service::{Mode, Service};
 use skep_store::View;
 
-use super::{desired_nodes, has_ended_well};
+use super::{desired_nodes, has_ended_well, is_rolled_back_job};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Gap {
@@ -20,13 +20,13 @@ impl Gap {
     /// A DaemonSet has none: its status has these numbers, and one without nodes is usual.
     pub fn of(view: &View, service: &Service) -> Option<Self> {
         let spec = &service.spec;
-        if spec.mode != Mode::Global || spec.workload.is_some() || view.is_scheduled(spec) {
+        if !matches!(spec.mode, Mode::Global | Mode::GlobalJob) || spec.workload.is_some() || view.is_scheduled(spec) {
             return None;
         }
         let tasks = || view.tasks_of_service(&service.id);
         if desired_nodes(view, service).is_empty() {
             let has_ended = tasks().any(|task| service.is_current(task) && has_ended_well(service, task));
-            return (!has_ended).then_some(Self::NoNode);
+            return (!has_ended && !is_rolled_back_job(view, service)).then_some(Self::NoNode);
         }
         let old = tasks().filter(|task| view.is_up(task) && !service.is_current(task));
         let nodes = old.filter_map(|task| view.node(task.node_id.as_ref()?));

@@ -38,7 +38,7 @@ use skep_model::task_error::SUBNET_OVERLAPS;
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use crate::census::{Census, has_ended_well, is_rolled_back_job, patience};
+use crate::census::{Census, Gap, has_ended_well, is_rolled_back_job, patience};
 use crate::only_writer::predecessors;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
@@ -191,6 +191,9 @@ impl<'a> ServiceContext<'a> {
             Mode::ReplicatedJob { total_completions, .. } => {
                 let total = usize::try_from(total_completions).unwrap_or(usize::MAX);
                 (format!("{name}: {complete} of {} complete, {busy} running.", count(total, "task")), complete >= total)
+            }
+            Mode::GlobalJob if Gap::of(self.view, self.service) == Some(Gap::NoNode) => {
+                (format!("{name}: {}", Gap::NoNode), false)
             }
             Mode::GlobalJob => {
                 let left = self.with(Task::is_live).len();

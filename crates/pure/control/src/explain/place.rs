@@ -97,6 +97,11 @@ impl ServiceContext<'_> {
                 "It starts no more tasks, because its deploy was rolled back.",
                 "Deploy again to run it.",
             ),
+            _ if is_job && Gap::of(self.view, self.service) == Some(Gap::NoNode) => finding(
+                Topic::Placement,
+                "No node that takes tasks satisfies its constraints, and was in the swarm when the job began.",
+                "Label or activate a node (`docker node update`), or change the constraints.",
+            ),
             _ => finding(Topic::Starting, "The leader has not processed it yet.", ""),
         }
     }

@@ -149,8 +149,13 @@ impl Rehearsal<'_> {
         let rollout = view.get::<Stack>(self.stack).and_then(|stack| stack.status.rollout.as_ref());
         let is_applying = rollout.is_some_and(|rollout| rollout.phase == Phase::Applying);
         let is_unplaced = view.waiting_tasks().any(|task| is_of(self.stack, task) && task.is_wanted());
-        let is_open = |step: &Step| matches!(step, Step::Waiting(_) | Step::Starting);
-        is_applying && !is_unplaced && progress(view, self.stack, self.now).iter().any(|row| is_open(&row.step))
+        if !is_applying || is_unplaced {
+            return false;
+        }
+        let rows = progress(view, self.stack, self.now);
+        let gap = |name: &str| Gap::of(view, service_of(view, self.stack, name)?);
+        let lacks_node = rows.iter().any(|row| row.step == Step::Starting && gap(&row.name) == Some(Gap::NoNode));
+        !lacks_node && rows.iter().any(|row| matches!(row.step, Step::Waiting(_) | Step::Starting))
     }
 
     fn note(&mut self, before: &View, plan: &mut ServicePlan) {

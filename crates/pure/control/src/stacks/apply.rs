@@ -30,7 +30,9 @@ pub(super) fn step(
     for name in in_order(content) {
         let entry = &content.services[name];
         let begun = rollout.begun.get(name).copied();
-        let health_of = |other: &str| Some(Health::of(view, rollout.begun.get(other).and_then(|_| as_wanted(other))?));
+        let health_of = |other: &str| {
+            Some(Health::in_revision(view, wanted, rollout.begun.get(other).and_then(|_| as_wanted(other))?))
+        };
         if begun.is_none() && closed_gates(content, entry, health_of).next().is_some() {
             is_any_waiting = true;
             continue;
@@ -45,7 +47,7 @@ pub(super) fn step(
         if begun.is_some() && !dirty.has_service(&service.id) && !dirty.stacks.contains(stack) {
             continue;
         }
-        let (since, health) = (begun.unwrap_or(now), Health::of(view, service));
+        let (since, health) = (begun.unwrap_or(now), Health::in_revision(view, wanted, service));
         let is_lenient = good.is_none_or(|good| !good.content.services.contains_key(name));
         let watch = Watch { since, is_migration: is_migration(service), is_lenient };
         if let Some(failure) = watch.failure(view, service, &health, now) {

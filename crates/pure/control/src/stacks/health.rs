@@ -9,12 +9,15 @@ use skep_model::Timestamp;
 use skep_model::automation::canary::Canary;
 use skep_model::node::{Node, NodeState};
 use skep_model::service::{FailureAction, Mode, Service, UpdateState};
-use skep_model::stack::{Condition, Failure};
+use skep_model::stack::{Condition, Failure, Gate, Revision};
 use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{SlotKey, View};
 
-use crate::census::{NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, monitor, patience};
+use super::lookup::service_of;
+use crate::census::{
+    Gap, NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, monitor, patience,
+};
 use crate::plan::Plan;
 
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
@@ -69,7 +72,25 @@ fn slots<'a>(view: &'a View, service: &Service) -> BTreeMap<SlotKey, Vec<&'a Tas
     slots
 }
 
+/// Whether a service of the revision has yet to be written, and needs this one to be healthy or complete before.
+fn is_awaited(view: &View, revision: &Revision, name: &str) -> bool {
+    let needs_it = |gate: &Gate| gate.service == name && gate.condition != Condition::Started;
+    let mut dependants = revision.content.services.values().filter(|entry| entry.gates.iter().any(needs_it));
+    dependants
+        .any(|entry| service_of(view, &revision.stack, &entry.spec.name).is_none_or(|live| live.spec != entry.spec))
+}
+
 impl Health {
+    /// An awaited global service or job needs at least one task. With none, it would meet every condition.
+    pub(super) fn in_revision(view: &View, revision: &Revision, service: &Service) -> Self {
+        let mut health = Self::of(view, service);
+        let runs_nowhere = health.wanted == 0 && Gap::of(view, service) == Some(Gap::NoNode);
+        if runs_nowhere && is_awaited(view, revision, &service.spec.name) {
+            health.wanted = 1;
+        }
+        health
+    }
+
     pub(super) fn of(view: &View, service: &Service) -> Self {
         // A deploy neither starts a scheduled run nor waits for one.
         if view.is_scheduled(&service.spec) {
@@ -181,7 +202,11 @@ impl Watch {
             };
         }
         let missed = health.deadline(service, self.since).filter(|deadline| *deadline <= now)?;
-        fail(unready(), why_it_is_late(missed.since(self.since), unready()))
+        let late = why_it_is_late(missed.since(self.since), unready());
+        if Gap::of(view, service) == Some(Gap::NoNode) {
+            return fail(None, format!("{late}: no ready, active node fits it"));
+        }
+        fail(unready(), late)
     }
 
     /// Returns the newest failed task, if more slots have failed than the spec allows.

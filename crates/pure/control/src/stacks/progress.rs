@@ -81,7 +81,7 @@ fn of_revision(view: &View, goal: &Revision, now: Timestamp, keeps_jobs: bool) -
             rows.push(ServiceProgress { name: name.to_owned(), step, ready: 0, wanted: wanted_at_first(entry) });
             continue;
         };
-        let health = Health::of(view, service);
+        let health = Health::in_revision(view, goal, service);
         let is_migration = entry.spec.mode.is_job() && goal.content.is_migration(name);
         let step = match health.meets(if is_migration { Condition::Completed } else { Condition::Healthy }) {
             false => Step::Starting,
