@@ -120,3 +120,24 @@ fn an_operator_builds_and_deploys_only_its_stack(shell: &Shell) {
     assert_eq!(complete("skep stack logs shop a"), "app");
     assert_eq!(complete("skep stack rollback shop 1"), "1");
 }
+
+#[test]
+fn the_history_outlasts_the_last_service_and_ends_with_docker_stack_rm() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let compose = "services: { web: { image: skep/whoami, secrets: [key] } }\nsecrets: { key: { file: key.txt } }";
+    let project = Project::new(&shell, "shop", compose);
+    project.write("key.txt", "honey");
+    project.deploy(0);
+    project.exits(0, "docker service rm shop_web");
+    project.exits(0, "skep stack rollback shop 1");
+    project.exits(0, "docker stack rm shop");
+    shell.soon("skep stack history shop 2>&1 || true", "not found");
+}
+
+#[test]
+fn the_list_of_tasks_calls_those_of_a_dead_node_lost() {
+    let Some(shell) = swarm(1, 1) else { return };
+    Project::new(&shell, "shop", "services: { web: { image: skep/whoami, deploy: { replicas: 2 } } }").deploy(0);
+    shell.lab.lab(&["kill", "node2"]).ok();
+    shell.soon("skep stack ps shop --format '{{.Node}} {{.State}}'", "node2 lost");
+}

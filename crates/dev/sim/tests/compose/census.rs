@@ -344,3 +344,29 @@ fn a_node_that_returns_after_a_rollback_does_not_run_the_withdrawn_job() {
     let census = Census::of(swarm.view(), swarm.view().service_named("shop_job").unwrap());
     assert_eq!((census.completed, census.missing), (1, 0));
 }
+
+#[test]
+fn a_global_job_is_named_while_it_runs_and_is_not_repeated_for_a_dead_node() {
+    let compose = "services: {job: {image: slow-on-workers, deploy: {mode: global-job}}}";
+    let mut swarm = Swarm::new(2);
+    assert_eq!(swarm.deploy(compose), Outcome::Deployed);
+    let ended = skep_monitor::stacks::progress::of(swarm.view(), STACK, 1, swarm.now);
+    assert!(ended.services[0].detail.contains("still runs"), "{ended:?}");
+
+    befall(&mut swarm, &[Fate::Dies]);
+    let explained = explain_tasks(swarm.view(), &the_service(&swarm), swarm.now);
+    assert!(explained.as_asked && explained.summary.contains("in progress on 0"), "{explained:?}");
+    assert!(swarm.plan(compose).services.iter().all(|plan| plan.starts.is_empty()));
+}
+
+#[test]
+fn an_unchanged_deploy_fails_while_a_drained_task_has_nowhere_to_go() {
+    let mut swarm = Swarm::new(2);
+    swarm.deploy("services: {web: {image: app, deploy: {placement: {constraints: [node.hostname==node2]}}}}");
+    let node = swarm.view().node(&node_id(2)).unwrap().clone();
+    let spec = skep_model::node::NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+    swarm.commit(vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]);
+    swarm.settle();
+    assert_eq!(Census::of(swarm.view(), &the_service(&swarm)).running, 1);
+    assert_eq!(skep_monitor::stacks::progress::unchanged(swarm.view(), STACK, swarm.now).unwrap().exit_code, 4);
+}

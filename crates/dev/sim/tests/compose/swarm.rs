@@ -265,6 +265,9 @@ impl Swarm {
                     _ if is_failing => TaskState::Failed,
                     TaskState::Running | TaskState::Complete if image.starts_with("broken") => TaskState::Failed,
                     TaskState::Running if image.starts_with("one-shot") => TaskState::Complete,
+                    TaskState::Complete if image.starts_with("slow-on-workers") && node.id != node_id(1) => {
+                        TaskState::Running
+                    }
                     desired => desired.min(TaskState::Shutdown),
                 };
                 let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };

@@ -80,20 +80,27 @@ pub(super) async fn tasks(api: &Api, stack: &StackName, all: bool, list: &List) 
     list.print_values(&columns, task_rows(&detail, tasks, &nodes, all))
 }
 
-/// The services come in the order of the deploy, and the tasks of a slot from the newest to the oldest.
+fn has_ended(task: &Task) -> bool {
+    ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"].contains(&&*task.status.state)
+}
+
+/// The services come in the order of the deploy, and a slot's tasks from the newest to the oldest, ended ones last.
 fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bool) -> Vec<Value> {
     let hostname =
         |task: &Task| nodes.iter().find(|node| node.id == task.node_id).map_or("", |node| &node.description.hostname);
-    tasks.sort_by_key(|task| (task.slot, std::cmp::Reverse(task.created_at.0)));
+    // The last report from a node that is down or removed says nothing about the present.
+    let is_lost = |task: &Task| {
+        let node = nodes.iter().find(|node| node.id == task.node_id);
+        !task.node_id.is_empty() && !has_ended(task) && node.is_none_or(|node| node.status.state == "down")
+    };
+    tasks.sort_by_key(|task| (task.slot, has_ended(task) || is_lost(task), std::cmp::Reverse(task.created_at.0)));
     let mut rows = Vec::new();
     for member in &detail.services {
         let is_global = member.service.mode.starts_with("global");
         let mut slots = BTreeSet::new();
         for task in tasks.iter().filter(|task| task.service_id == member.id) {
             let slot = if is_global { hostname(task).to_owned() } else { task.slot.to_string() };
-            let has_ended =
-                ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"].contains(&&*task.status.state);
-            if !slots.insert(slot.clone()) && has_ended && !all {
+            if !slots.insert(slot.clone()) && has_ended(task) && !all {
                 continue;
             }
             let image = task.spec.container_spec.as_ref().map_or("", |container| &container.image);
@@ -102,7 +109,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
                 "Name": format!("{}.{slot}", member.service.name),
                 "Service": member.short_name,
                 "Node": hostname(task),
-                "State": task.status.state,
+                "State": if is_lost(task) { "lost" } else { &task.status.state },
                 "DesiredState": task.desired_state,
                 "Since": time::age(&task.status.timestamp.0.to_string()).unwrap_or_default(),
                 "Image": image.split_once('@').map_or(short_digests(image), |(name, _digest)| name),

@@ -196,7 +196,7 @@ impl<'a> ServiceContext<'a> {
                 (format!("{name}: {}", Gap::NoNode), false)
             }
             Mode::GlobalJob => {
-                let left = self.with(Task::is_live).len();
+                let left = self.with(|task| task.is_live() && !self.view.is_lost(task)).len();
                 (format!("{name}: complete on {}, in progress on {left}.", count(complete, "node")), wanted == 0)
             }
         }

@@ -200,7 +200,7 @@ impl ServiceContext<'_> {
         let mut lost: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
         // A global service has no slot on a node that is down, so its task there is missed only if none is left.
         let census = Census::of(self.view, self.service);
-        let has_slots = census.desired + census.exited > 0;
+        let has_slots = census.desired + census.exited + census.completed > 0;
         let is_missed =
             |task: &Task| !(has_slots && task.slot.is_none() && task.is_wanted() && self.view.is_lost(task));
         for task in self.with(|t| t.status.state <= TaskState::Running && !self.waits_for_data(t) && is_missed(t)) {

@@ -11,8 +11,7 @@ use crate::plan::Plan;
 pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
     if stack.spec.is_removed {
         remove_stack(plan, view, stack.name);
-    } else if stack.spec.is_edited && view.services_of(stack.name).next().is_none() {
-        // `docker stack rm` knows only services, networks, secrets and configs.
+    } else if stack.spec.is_edited && is_taken_apart(view, stack.name) {
         forget(plan, view, stack.name);
     } else {
         let revisions = view.revisions(stack.name);
@@ -22,6 +21,22 @@ pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
     }
 }
 
+/// Whether `docker stack rm` has removed the stack, which it does object by object. `docker service rm` of the last
+/// service leaves the networks, and must not cost the history.
+fn is_taken_apart(view: &View, stack: &str) -> bool {
+    // `docker stack rm` cannot remove a network that another stack uses.
+    let is_used = |id: &str| {
+        let mut attachments = view.services().flat_map(|service| &service.spec.task.networks);
+        attachments.any(|attachment| attachment.target == id)
+    };
+    let mut networks = view.networks().filter(|network| is_of(stack, &network.spec.labels));
+    view.services_of(stack).next().is_none() && networks.all(|network| is_used(network.id.as_str()))
+}
+
+fn is_of(stack: &str, labels: &Labels) -> bool {
+    labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
 fn forget(plan: &mut Plan, view: &View, stack: &str) {
     if let Some(removal) = view.delete::<Stack>(stack) {
         plan.push(removal);
@@ -29,7 +44,7 @@ fn forget(plan: &mut Plan, view: &View, stack: &str) {
 }
 
 fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
-    let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|name| name == stack);
+    let is_own = |labels: &Labels| is_of(stack, labels);
     let planned = plan.len();
     for service in view.services_of(stack) {
         plan.push(Change::RemoveService { service_id: service.id.clone() });

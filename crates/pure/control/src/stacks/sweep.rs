@@ -53,9 +53,9 @@ fn is_spare<Id: PartialEq>(blob: &Blob<Id>, versions: &[&Arc<Blob<Id>>]) -> bool
 
 /// `docker stack rm` removes the services first, and fails if a version that it has listed is gone before its turn.
 fn is_being_removed(view: &View, labels: &Labels) -> bool {
-    labels
-        .get(STACK_LABEL)
-        .is_some_and(|stack| view.get::<Stack>(stack).is_none() && view.services_of(stack).next().is_none())
+    labels.get(STACK_LABEL).is_some_and(|stack| {
+        view.get::<Stack>(stack).is_none_or(|stored| stored.spec.is_edited) && view.services_of(stack).next().is_none()
+    })
 }
 
 /// Returns the ids of the secrets and configs that a revision, a service, its previous spec or a task names.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_control::census::{Gap, is_rolled_back_job};
+use skep_control::census::{Census, Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
 use skep_model::explain::{Finding, Topic};
@@ -104,7 +104,7 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         }
         Step::Starting => ("starting", Tone::Busy, reason()),
         Step::Monitored => ("monitored", Tone::Busy, String::new()),
-        Step::Done => ("done", Tone::Good, live.map_or("", |live| why_without_tasks(view, live)).to_owned()),
+        Step::Done => ("done", Tone::Good, live.map_or("", |live| remark_when_done(view, live)).to_owned()),
         Step::Failed => ("failed", Tone::Bad, reason()),
         Step::Removing => ("removing", Tone::Busy, String::new()),
     };
@@ -126,10 +126,13 @@ fn trial_in_words(view: &View, service: &Service) -> Option<String> {
     Some(format!("canary with {percent}% for {}, or until `skep service promote {name}`", in_words(duration)))
 }
 
-fn why_without_tasks(view: &View, service: &Service) -> &'static str {
+fn remark_when_done(view: &View, service: &Service) -> &'static str {
     match view.scaled_count(service) {
         Some(0) => "asleep",
         _ if view.is_scheduled(&service.spec) => "scheduled",
+        _ if service.spec.mode.is_job() && Census::of(view, service).running > 0 => {
+            "the job still runs, and no service waits for its end"
+        }
         _ => "",
     }
 }
@@ -155,7 +158,7 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
         let service = service_named(view, name);
         let (step, tone, detail) = match outcome {
             _ if outcome.failure().is_some_and(|failure| failure.service == name) => ("failed", Tone::Bad, ""),
-            Outcome::Deployed => ("done", Tone::Good, service.map_or("", |live| why_without_tasks(view, live))),
+            Outcome::Deployed => ("done", Tone::Good, service.map_or("", |live| remark_when_done(view, live))),
             Outcome::TakenBack { .. } if is_rolled_back_job(view, service?) => {
                 ("done", Tone::Idle, "was started with the new version, which is not undone")
             }
@@ -177,7 +180,7 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
 }
 
 fn ready_and_wanted(view: &View, service: &Service) -> (u64, u64) {
-    let counts = skep_control::census::Census::of(view, service);
+    let counts = Census::of(view, service);
     match service.spec.mode.is_job() {
         _ if view.is_scheduled(&service.spec) => (0, 0),
         true => (counts.completed, counts.completed.max(counts.desired)),
@@ -252,12 +255,13 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
             faults.push(format!("{} {reason}", explained.summary).trim_end().to_owned());
             continue;
         }
-        // A task that keeps crashing is healthy between two crashes.
+        // A task that keeps crashing is healthy between two crashes, and so is one whose successor finds no node.
         let row = service_row(view, service, None, now);
         if row.failing {
             // The last deploy has accepted the failures before its end, such as exits until a database answered.
             let has_failed_since = last_failure(view, service).map(|(at, ..)| at) > deployed_at;
-            let notes = if has_failed_since { &mut faults } else { &mut warnings };
+            let has_obstacle = !findings(view, &row.name, now).is_empty();
+            let notes = if has_failed_since || has_obstacle { &mut faults } else { &mut warnings };
             notes.push(format!("{}: {}", row.name, row.health.summary));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::automation::cron::is_one_off;
-use skep_model::service::{Service, ServiceSpec, UpdateState};
+use skep_model::service::{Mode, Service, ServiceSpec, UpdateState};
 use skep_model::stack::{Condition, Content};
 use skep_model::task::{Task, TaskState};
 use skep_model::task_end::has_failed;
@@ -36,7 +36,8 @@ pub(super) fn decide(present: &Present<'_>, content: &mut Content, jobs: Jobs) {
             }
         }
     }
-    renewed.extend(specs().filter(|(name, spec)| may_rerun(name) && is_due(present, spec)).map(|(name, _)| name));
+    renewed
+        .extend(specs().filter(|(name, spec)| may_rerun(name) && is_due(present, content, spec)).map(|(name, _)| name));
 
     let mut followers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, entry) in &content.services {
@@ -83,7 +84,7 @@ fn has_run_for(present: &Present<'_>, job: &str, awaiter: &ServiceSpec) -> bool 
 }
 
 /// Whether the service needs new tasks for a reason of its own.
-fn is_due(present: &Present<'_>, spec: &ServiceSpec) -> bool {
+fn is_due(present: &Present<'_>, content: &Content, spec: &ServiceSpec) -> bool {
     let Some(service) = present.live.get(spec.name.as_str()) else { return false };
     let coming = present.coming.and_then(|revision| revision.content.services.get(&spec.name));
     let is_owed = coming.is_some_and(|entry| entry.spec.task.force_update != service.spec.task.force_update);
@@ -91,16 +92,19 @@ fn is_due(present: &Present<'_>, spec: &ServiceSpec) -> bool {
     let is_paused = matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused));
     // Only new tasks get an address on the ingress network, and a label alone replaces none.
     let joins_ingress = spec.is_on_ingress() && !service.spec.is_on_ingress();
+    // A global job has no slot on a lost node. Only a migration must have completed wherever it began.
+    let skips_lost_nodes = spec.mode == Mode::GlobalJob && !content.is_migration(&spec.name);
+    let counts = |task: &Task| !(skips_lost_nodes && present.view.is_lost(task));
     is_owed
         || is_paused
         || joins_ingress
-        || (!present.view.is_scheduled(spec) && has_failed_for_good(present.view, service))
+        || (!present.view.is_scheduled(spec) && has_failed_for_good(present.view, service, counts))
 }
 
 /// Whether a slot's last task has failed, and nothing has replaced it.
-fn has_failed_for_good(view: &View, service: &Service) -> bool {
+fn has_failed_for_good(view: &View, service: &Service, counts: impl Fn(&Task) -> bool) -> bool {
     let mut slots: BTreeMap<Option<SlotKey>, Vec<&Task>> = BTreeMap::new();
-    let tasks = view.tasks_of_service(&service.id).filter(|task| service.is_current(task));
+    let tasks = view.tasks_of_service(&service.id).filter(|task| service.is_current(task) && counts(task));
     for task in tasks.filter(|task| task.desired_state < TaskState::Remove) {
         slots.entry(SlotKey::of(task)).or_default().push(task);
     }
@@ -129,7 +133,8 @@ pub(super) fn keep_jobs(present: &Present<'_>, content: &mut Content) {
             return true;
         }
         let job = present.live.get(name.as_str()).filter(|service| is_one_off(&service.spec));
-        let Some(job) = job.filter(|job| has_begun(present.view, job) && !has_failed_for_good(present.view, job))
+        let Some(job) =
+            job.filter(|job| has_begun(present.view, job) && !has_failed_for_good(present.view, job, |_| true))
         else {
             left_out.insert(name.clone());
             return false;
