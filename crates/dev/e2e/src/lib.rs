@@ -76,6 +76,13 @@ impl Ran {
         assert!(self.stderr.contains(text), "`{}` said {:?}, expected {text:?} in it", self.line, self.stderr);
         self.stderr
     }
+
+    /// Like [`Self::fails`], for the daemon's text of a 404. Debian 12's CLI, 20.10, prints its own in that place.
+    #[track_caller]
+    pub fn finds_nothing(self, text: &str) -> String {
+        const OLD_CLI: &str = "Error: No such ";
+        if self.stderr.contains(OLD_CLI) { self.fails(OLD_CLI) } else { self.fails(text) }
+    }
 }
 
 /// Polls `done` until it is true. Panics after `limit`, with `what` in the message.

@@ -73,7 +73,8 @@ impl<'a> Service<'a> {
         let mut line = vec!["service", "update", "--detach", "--no-resolve-image"];
         line.extend(words(flags));
         line.push(self.name);
-        self.lab.docker_words(1, &line).ok();
+        // The leader may complete the previous update between the CLI's read and its write.
+        eventually(LATER, "the update", || self.lab.docker_words(1, &line).has_changed());
         self.await_container(&old)
     }
 

@@ -278,7 +278,7 @@ fn mounts_volumes_and_restart_policies() {
     lab.docker(1, "volume rm vol").fails("volume is in use");
     lab.docker(1, "rm holder").ok();
     assert_eq!(lab.docker(1, "volume rm vol").ok(), "vol");
-    lab.docker(1, "volume inspect vol").fails("no such volume");
+    lab.docker(1, "volume inspect vol").finds_nothing("no such volume");
     // In `-v`, the docker CLI takes a single letter for a Windows drive, and all of `v:/data` for a path in the
     // container.
     lab.docker(1, "volume create v").fails("volume name is too short, names should be at least two alphanumeric");

@@ -41,7 +41,7 @@ fn files_are_copied_into_and_out_of_containers_whether_they_run_or_not() {
         // conformance: works | docker cp -L
         lab.docker_words(1, &["cp", "-L", "box:/data/tree/below/link", &at(&format!("{state}-leaf"))]).ok();
         assert_eq!(read(&format!("{state}-leaf")), "leaf\n");
-        copy("box:/no/such/file", &at("never")).fails("Could not find the file /no/such/file in container box");
+        copy("box:/no/such/file", &at("never")).finds_nothing("Could not find the file /no/such/file in container box");
         // conformance: works | docker cp CONTAINER:PATH - and docker cp - CONTAINER:PATH
         let tar = lab.docker_command(1, &["cp", "box:/data/tree/below", "-"]).output().expect("docker runs").stdout;
         lab.docker_with_input(1, &["cp", "-", "box:/tmp"], &tar).ok();

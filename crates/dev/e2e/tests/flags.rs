@@ -45,8 +45,8 @@ fn flags_of_the_process() {
     assert_eq!(service.container_spec("Args"), json!([script]));
     // conformance: works | docker service update without a change keeps the task
     let before = service.container();
-    lab.docker(1, "service update --detach --no-resolve-image proc").ok();
-    lab.docker(1, "service update --detach --no-resolve-image --label-add note=1 proc").ok();
+    lab.change(1, "service update --detach --no-resolve-image proc");
+    lab.change(1, "service update --detach --no-resolve-image --label-add note=1 proc");
     assert_eq!(service.spec("/Labels/note"), "1");
     eventually(SOON, "the update is over", || service.container() == before);
 
@@ -198,7 +198,7 @@ fn flags_of_networks_names_and_ports() {
     lab.docker(1, "service rm onbridge").ok();
     // conformance: works | docker service create with another host-local --network is refused
     lab.docker(1, "network create own").ok();
-    lab.docker(1, "service create --detach --network own busybox").fails("network own not found");
+    lab.docker(1, "service create --detach --network own busybox").finds_nothing("network own not found");
     let spec = json!({"Name": "own", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "own"}]}});
     let Answer::Given(status, body) = call(lab.socket(1), "POST", "/v1.41/services/create", &spec, SOON) else {
         panic!("no answer")
@@ -218,7 +218,7 @@ fn flags_of_networks_names_and_ports() {
     );
     service.update("--publish-rm 70");
     assert_eq!(service.inspect("/HostConfig/PortBindings/71~1udp/0/HostPort"), "8071");
-    lab.docker(1, "service update --detach --endpoint-mode dnsrr net").ok();
+    lab.change(1, "service update --detach --endpoint-mode dnsrr net");
     assert_eq!(service.spec("/EndpointSpec"), json!({"Mode": "dnsrr", "Ports": [port(71, "udp", "host")]}));
     let published = lab.docker(1, "service update --detach --publish-add 90:90 net");
     if lab.is_dockerd() {
@@ -263,7 +263,7 @@ fn flags_of_health_and_labels() {
     // Templates are not filled in here, as in Docker.
     assert_eq!(service.inspect("/Config/Labels/d"), "{{.Service.Name}}");
     // conformance: works | docker service update --label-add, --label-rm | tasks stay as they are
-    lab.docker(1, "service update --detach --label-rm a --label-add b=3 --label-add e=5 well").ok();
+    lab.change(1, "service update --detach --label-rm a --label-add b=3 --label-add e=5 well");
     assert_eq!(service.spec("/Labels"), json!({"b": "3", "e": "5"}));
     assert!(service.container().starts_with(&container));
     // conformance: works | docker service update --container-label-add, --container-label-rm, --no-healthcheck
@@ -307,7 +307,8 @@ fn privileges_and_swap_can_be_set_through_the_api() {
         }
         let service = Service::of(&lab, name);
         service.container();
-        let mut shown = service.container_spec("Privileges");
+        let (_, stored) = lab.api("GET", &format!("/v1.47/services/{name}"), &Value::Null);
+        let mut shown = stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Privileges"].clone();
         for absent in ["CredentialSpec", "SELinuxContext", "NoNewPrivileges"] {
             if privileges.get(absent).is_none() {
                 shown.as_object_mut().expect("an object").remove(absent);

@@ -45,7 +45,7 @@ fn containers_find_each_other_by_name_and_networks_are_isolated() {
     lab.docker(1, "network rm front").fails("has active endpoints");
     lab.docker(1, "rm -f web").ok();
     assert_eq!(lab.docker(1, "network rm front back").ok(), "front\nback");
-    lab.docker(1, "network inspect front").fails("network front not found");
+    lab.docker(1, "network inspect front").finds_nothing("network front not found");
     lab.docker(1, "network rm bridge").fails("bridge is a pre-defined network and cannot be removed");
     lab.docker(1, "network create bridge").fails("operation is not permitted on predefined bridge network");
     // conformance: works | docker run --network none, host, container:NAME
@@ -113,7 +113,9 @@ fn linked_containers_have_aliases_and_on_the_default_bridge_variables() {
     lab.docker(1, "start web").fails("Cannot link to a non running container: /db AS /web/data-base");
     lab.docker(1, "create --link nobody busybox")
         .fails("could not get container for nobody: No such container: nobody");
-    lab.docker(1, "create --network host --link db busybox").fails("host type networking can't be used with links");
+    // The CLI 20.10 refuses this by itself.
+    let refusal = if lab.speaks(42) { "host type networking can't be used with links" } else { "links are only" };
+    lab.docker(1, "create --network host --link db busybox").fails(refusal);
 
     lab.docker(1, "network create front").ok();
     lab.docker(1, "run -d --name files --network front busybox httpd -f -h /etc").ok();

@@ -135,7 +135,7 @@ fn missing_networks_are_reported_and_predefined_ones_work_as_in_docker() {
     let ids: Vec<_> = [1, 2].iter().map(|n| (*n, lab.docker(*n, &format!("ps -q --filter {label}")).ok())).collect();
     let (node, container) = ids.iter().find(|(_, id)| !id.is_empty()).unwrap();
     assert_eq!(lab.docker_words(*node, &["inspect", "-f", format, container]).ok(), "bridge ingress");
-    service("--name x --network none").fails("network none not found");
+    service("--name x --network none").finds_nothing("network none not found");
 
     for (line, words) in [
         ("-d overlay --scope local x", "cannot downgrade network scope for overlay networks"),

@@ -256,7 +256,7 @@ fn invalid_filters_and_arguments_are_refused() {
     lab.docker(1, &format!("{create} --name nowhere --constraint node.id==no busybox true")).ok();
     lab.await_running("web", 1);
     // conformance: works | docker service ps, node ls, node ps with an invalid --filter
-    lab.docker(1, "service ps web --filter node=none").fails("node none not found");
+    lab.docker(1, "service ps web --filter node=none").finds_nothing("node none not found");
     lab.docker(1, "service ps web --filter desired-state=none").fails("Invalid desired-state filter: 'none'");
     lab.docker(1, "node ps --filter desired-state=none").fails("Invalid desired-state filter: 'none'");
     assert_eq!(lab.docker(1, "service ps web -q --filter desired-state=rejected").ok(), "");

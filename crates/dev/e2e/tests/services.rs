@@ -256,10 +256,10 @@ fn invalid_services_get_dockers_errors_and_leave_nothing_behind() {
     lab.docker(1, "service create --detach --name Bad/Name busybox")
         .fails("name must be valid as a DNS name component");
     lab.docker(1, "service create --detach --limit-memory 1m busybox").fails("Must be at least 4MiB");
-    lab.docker(1, "service create --detach --network nowhere busybox").fails("network nowhere not found");
-    lab.docker(1, "service update --detach nobody").fails("service nobody not found");
-    lab.docker(1, "service scale nobody=3").fails("service nobody not found");
-    lab.docker(1, "service rm nobody").fails("service nobody not found");
+    lab.docker(1, "service create --detach --network nowhere busybox").finds_nothing("network nowhere not found");
+    lab.docker(1, "service update --detach nobody").finds_nothing("service nobody not found");
+    lab.docker(1, "service scale nobody=3").finds_nothing("service nobody not found");
+    lab.docker(1, "service rm nobody").finds_nothing("service nobody not found");
     assert_eq!(lab.docker_words(1, &["service", "ls", "--format", "{{.Name}}"]).ok(), "web");
     // A spec without an image, which no CLI would send.
     let post = |body: &str| {

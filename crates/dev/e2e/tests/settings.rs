@@ -83,7 +83,11 @@ fn an_empty_subpath_of_a_volume_gets_the_images_files() {
     lab.give_busybox();
     lab.docker(1, "run --name maker -v data:/v busybox mkdir -p /v/part /seed/inside").ok();
     lab.docker(1, "commit maker seeded").ok();
-    lab.docker(1, "run --rm --mount src=data,dst=/seed,volume-subpath=part seeded true").ok();
+    // By the API, because Debian 12's CLI lacks `volume-subpath`.
+    let mount = json!({"Type": "volume", "Source": "data", "Target": "/seed", "VolumeOptions": {"Subpath": "part"}});
+    let container = json!({"Image": "seeded", "Cmd": ["true"], "HostConfig": {"Mounts": [mount]}});
+    assert_eq!(lab.api("POST", "/v1.45/containers/create?name=part", &container).0, 201);
+    lab.docker(1, "start --attach part").ok();
     assert_eq!(lab.docker(1, "run --rm -v data:/v busybox find /v").ok(), "/v\n/v/part\n/v/part/inside");
 }
 

@@ -74,7 +74,7 @@ fn hosts_join_with_tokens_and_are_listed() {
             == "Down"
     });
     assert_eq!(lab.docker(1, "node rm node3").ok(), "node3");
-    lab.docker(1, "node inspect node3").fails("node node3 not found");
+    lab.docker(1, "node inspect node3").finds_nothing("node node3 not found");
     lab.docker(1, "swarm leave").fails(
         "You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager \
          erases all current state of the swarm. Use `--force` to ignore this message.",

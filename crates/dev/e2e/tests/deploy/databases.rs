@@ -31,7 +31,7 @@ fn no_rename_order_or_replica_starts_a_second_database_server_on_a_volume() {
     let Some(shell) = with_database_image() else { return };
     let mount = format!("volumes: ['one:{FOLDER}']");
     let project = Project::new(&shell, "shop", &compose("db", &mount));
-    let stack_deploy = "docker stack deploy --detach --resolve-image never -c compose.yaml shop";
+    let stack_deploy = "docker stack deploy --resolve-image never -c compose.yaml shop";
     project.exits(0, stack_deploy);
     write_row(&shell, "shop_db.1", "orders");
 
@@ -57,7 +57,7 @@ fn no_rename_order_or_replica_starts_a_second_database_server_on_a_volume() {
 fn a_database_in_an_anonymous_volume_comes_along_into_a_named_one() {
     let Some(shell) = with_database_image() else { return };
     let project = Project::new(&shell, "shop", &compose("db", "user: root"));
-    project.exits(0, "docker stack deploy --detach --resolve-image never -c compose.yaml shop");
+    project.exits(0, "docker stack deploy --resolve-image never -c compose.yaml shop");
     write_row(&shell, "shop_db.1", "orders");
     shell.soon("docker service ps shop_db --format '{{.CurrentState}}'", "Running");
     shell.sh("docker service update --detach --env-add A=1 shop_db").fails("its database would end with it");

@@ -20,7 +20,7 @@ fn the_port_opens_with_the_first_account_and_takes_nothing_from_services() {
         shell.sh("docker secret ls -q; docker events --since 1h --until 0s -f type=secret | grep skep: || :").ok(),
         ""
     );
-    shell.sh("docker secret rm skep:account:ada").fails("not found");
+    shell.sh("docker secret rm skep:account:ada").finds_nothing("not found");
 
     shell.sh(&format!("{CREATE} --name web -l skep.http=web.test skep/whoami")).ok();
     shell.soon("get -k https://web.test", "Hostname:");

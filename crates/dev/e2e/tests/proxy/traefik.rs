@@ -34,7 +34,7 @@ fn comparable(answer: &str) -> BTreeSet<&str> {
 fn requests_are_answered_as_traefik_answers_them() {
     let Some(swarm) = Swarm::start(2, 0) else { return };
     swarm.write("stack.yml", include_str!("stack.yml"));
-    swarm.sh(&format!("skep proxy set {SETTINGS}; docker stack deploy -d --resolve-image never -c stack.yml app")).ok();
+    swarm.sh(&format!("skep proxy set {SETTINGS}; docker stack deploy --resolve-image never -c stack.yml app")).ok();
     swarm.soon("docker service ls | grep -c 1/1", "4");
     let has_peer = swarm.sh("command -v traefik").code == 0;
     if has_peer {
