@@ -19,7 +19,7 @@ fn with_database_image() -> Option<Shell> {
 /// `more` has further keys of the service.
 fn compose(service: &str, more: &str) -> String {
     let task = "image: 'postgres:1', stop_signal: SIGKILL";
-    format!("volumes: {{ one: , two: }}\nservices: {{ {service}: {{ {task}, {more} }} }}\n")
+    format!("version: '3.8'\nvolumes: {{ one: , two: }}\nservices: {{ {service}: {{ {task}, {more} }} }}\n")
 }
 
 fn write_row(shell: &Shell, task: &str, row: &str) {

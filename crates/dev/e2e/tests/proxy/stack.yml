@@ -1,4 +1,5 @@
 # The password of all users is "secret".
+version: "3.8"
 x-echo: &echo
   image: echo
   command: $SERVER
