@@ -235,7 +235,7 @@ pub(crate) fn resize(pty: impl AsFd, height: u16, width: u16) -> std::io::Result
     Ok(rustix::termios::tcsetwinsize(pty, size)?)
 }
 
-/// Gives a terminal its `ConsoleSize` after a supervisor of an older release has started it without a size.
+/// Gives a terminal its size if it has started without one: the client was late, or the supervisor is an older one.
 pub(crate) fn set_first_size(pty: &OwnedFd, [height, width]: [u16; 2]) {
     if rustix::termios::tcgetwinsize(pty).is_ok_and(|size| size.ws_row == 0) {
         let _ = resize(pty, height, width);

@@ -165,6 +165,8 @@ impl Engine {
         if tokio::time::timeout(Duration::from_secs(10), started).await != Ok(true) {
             return Err(EngineError::Conflict(format!("exec {exec_id} is not running")));
         }
+        // A terminal that does not exist yet gets the size when it is attached.
+        *locked(&exec.console_size) = [height, width];
         if let Some(pty) = locked(&exec.pty).clone() {
             resize(&*pty, height, width).map_err(|e| EngineError::Internal(format!("failed to resize tty: {e}")))?;
         }
@@ -337,7 +339,9 @@ impl Engine {
                 let pipe = asynchronous(pty.try_clone().map_err(failed)?, Interest::WRITABLE).map_err(failed)?;
                 stdin = Some(StdinWriter::own(Arc::new(pipe)));
             }
-            set_first_size(&pty, *locked(&exec.console_size));
+            // Locked until the terminal is stored, so that no resize falls between the two steps.
+            let size = locked(&exec.console_size);
+            set_first_size(&pty, *size);
             *locked(&exec.pty) = Some(Arc::new(pty));
         }
         for (fd, stream) in [(stdio.stdout, StdStream::Stdout), (stdio.stderr, StdStream::Stderr)] {
