@@ -19,7 +19,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Whether a server that has answered with this status may do better later. Such an answer never means that a thing
 /// does not exist.
 pub fn is_temporary(status: u16) -> bool {
-    matches!(status, 408 | 429 | 500..)
+    matches!(status, 408 | 429 | 500 | 502..=504 | 506..)
 }
 
 /// Returns the pause that a server asks for, in seconds or by a date.
@@ -68,6 +68,11 @@ pub async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
     request.send().await
 }
 
+/// The pauses between the tries of work that waits for the end of an outage.
+pub fn patient_pauses() -> impl Iterator<Item = Duration> {
+    std::iter::successors(Some(Duration::from_secs(1)), |pause| Some(LONGEST_PAUSE.min(*pause * 2)))
+}
+
 /// Repeats work of several requests while its failure `is_temporary`. Returns the first other result, or the last one
 /// that began within `patience` of the first failure. So a try that hangs until its time-out is repeated, too.
 pub async fn patiently<T, E, Attempt: Future<Output = Result<T, E>>>(
@@ -75,8 +80,9 @@ pub async fn patiently<T, E, Attempt: Future<Output = Result<T, E>>>(
     is_temporary: fn(&E) -> bool,
     attempt: impl Fn() -> Attempt,
 ) -> Result<T, E> {
-    let (mut first_failure, mut pause) = (None, Duration::from_secs(1));
+    let (mut first_failure, mut pauses) = (None, patient_pauses());
     loop {
+        let pause = pauses.next().unwrap_or(LONGEST_PAUSE);
         match attempt().await {
             Err(error) if is_temporary(&error) => {
                 if first_failure.get_or_insert_with(Instant::now).elapsed() + pause >= patience {
@@ -86,7 +92,6 @@ pub async fn patiently<T, E, Attempt: Future<Output = Result<T, E>>>(
             result => return result,
         }
         tokio::time::sleep(pause).await;
-        pause = LONGEST_PAUSE.min(pause * 2);
     }
 }
 

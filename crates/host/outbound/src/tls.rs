@@ -25,6 +25,16 @@ pub fn authorities(private: &str) -> impl Iterator<Item = CertificateDer<'static
     certificates(private).chain(skep_os::roots::load())
 }
 
+/// Adds the remedy to the text of an error of rustls or git, if it is about an unknown authority.
+pub fn with_advice(error: String) -> String {
+    const SIGNS: [&str; 4] =
+        ["UnknownIssuer", "certificate verification failed", "server verification failed", "certificate problem"];
+    if SIGNS.iter().any(|sign| error.contains(sign)) && !error.contains("expired") {
+        return error + "; add a private authority to the setting trusted-ca";
+    }
+    error
+}
+
 /// Trusted certificates, with their hashes.
 #[derive(Clone, Debug)]
 pub struct Roots {

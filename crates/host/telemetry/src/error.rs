@@ -1,11 +1,13 @@
 //! Errors in sending to other systems.
 
 use reqwest::StatusCode;
+use skep_model::error::sentence;
+use skep_outbound::tls::with_advice;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The request could not be sent, or its response could not be read.
-    #[error(transparent)]
+    #[error("{}", with_advice(sentence(.0)))]
     Http(reqwest::Error),
     /// `reason` has the members `error` and `error_description` of the response, if it has them.
     #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.400})")))]
@@ -18,7 +20,7 @@ pub enum Error {
     NoRecipient,
     #[error(transparent)]
     Mail(#[from] lettre::error::Error),
-    #[error(transparent)]
+    #[error("{}", with_advice(sentence(.0)))]
     Smtp(#[from] lettre::transport::smtp::Error),
     #[error("gRPC is not supported; use http/json and the collector's port 4318")]
     Grpc,

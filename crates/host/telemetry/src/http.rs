@@ -1,5 +1,6 @@
 //! HTTP requests to systems outside the swarm.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::{Client, Method, RequestBuilder};
@@ -15,6 +16,30 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
 pub fn client(trusted: &str) -> Result<Client, Error> {
     let builder = skep_outbound::client_builder(Roots::only(authorities(trusted)).client_config(None)?);
     Ok(builder.redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT).build()?)
+}
+
+/// A client that follows the setting `trusted-ca`, which a daemon learns only after its start.
+pub(crate) struct LastingClient {
+    /// PEM text of the authorities that it trusts besides.
+    own: String,
+    of_swarm: Arc<str>,
+    client: Client,
+}
+
+impl LastingClient {
+    pub(crate) fn new(own: String) -> Result<Self, Error> {
+        Ok(Self { client: client(&own)?, own, of_swarm: Arc::default() })
+    }
+
+    pub(crate) fn current(&mut self) -> &Client {
+        let of_swarm = skep_outbound::trusted_ca();
+        if of_swarm != self.of_swarm
+            && let Ok(client) = client(&format!("{}\n{of_swarm}", self.own))
+        {
+            (self.client, self.of_swarm) = (client, of_swarm);
+        }
+        &self.client
+    }
 }
 
 /// Sends a request and returns the body of a successful response: its JSON, or null if it is not JSON. Only a GET

@@ -86,7 +86,7 @@ impl Signal {
             Some(path) => std::fs::read_to_string(&path).map_err(|error| Error::Certificate { path, error })?,
             None => String::new(),
         };
-        let client = http::client(&trusted)?;
+        let mut client = http::LastingClient::new(trusted)?;
         let headers = pairs(option("HEADERS"));
         let (sender, mut queue) = mpsc::channel(QUEUE);
         let _ = self.queue.set(sender);
@@ -96,7 +96,7 @@ impl Signal {
             while queue.recv_many(&mut batch, QUEUE).await > 0 {
                 let scope = json!({ "scope": { "name": "skep" }, records: std::mem::take(&mut batch) });
                 let body = json!({ resources: [{ "resource": resource, scopes: [scope] }] });
-                let request = client.post(&url).json(&body);
+                let request = client.current().post(&url).json(&body);
                 let request = headers.iter().fold(request, |request, (key, value)| request.header(key, value));
                 let sent = http::send(request).await;
                 // The warning is exported, too, so only the first of several failures in a row is logged.

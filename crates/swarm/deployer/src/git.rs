@@ -328,9 +328,7 @@ fn reason(errors: &str, private: &[String]) -> String {
     let lines =
         errors.lines().filter(is_own).take(2).map(|line| line.trim_start_matches("fatal: ").trim_end_matches('.'));
     let text = private.iter().fold(Vec::from_iter(lines).join("; "), |text, secret| text.replace(secret, "(hidden)"));
-    let is_untrusted = ["verification failed", "certificate problem"].iter().any(|sign| text.contains(sign));
-    let advice = if is_untrusted { "; add a private authority to the setting trusted-ca" } else { "" };
-    format!("{:.400}{advice}", plain(&skep_build::source::without_credentials(&text)))
+    skep_outbound::tls::with_advice(format!("{:.400}", plain(&skep_build::source::without_credentials(&text))))
 }
 
 #[cfg(test)]

@@ -166,7 +166,7 @@ impl Orders {
             let result = isolated(handle, name, self.issue(order).boxed()).await.map_err(|error| {
                 let retry_after = error.throttling().and_then(|throttled| throttled.retry_after);
                 outage = retry_after.filter(|_| error.throttling().is_some_and(|throttled| throttled.is_outage));
-                Refusal { error: sentence(&error), retry_after }
+                Refusal { error: skep_outbound::tls::with_advice(sentence(&error)), retry_after }
             });
             let mut failure = None;
             let stored = self.write(|view| {
