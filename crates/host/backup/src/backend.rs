@@ -13,6 +13,7 @@ use skep_os::locked;
 use crate::cipher::sha256;
 use crate::error::{Error, ErrorKind, Result};
 use crate::store::{DRAFTS, Store};
+use crate::tree_cache::TreeCache;
 use crate::watch::Watch;
 
 pub(crate) struct Backend {
@@ -27,6 +28,7 @@ pub(crate) struct Backend {
     last_read_error: Mutex<Option<Error>>,
     /// The snapshot of the job's last pass. It stays in memory, as the parent of the next pass.
     provisional: Mutex<Option<(Id, Bytes)>>,
+    trees: TreeCache,
 }
 
 impl Backend {
@@ -39,6 +41,7 @@ impl Backend {
             unindexed: Mutex::default(),
             last_read_error: Mutex::default(),
             provisional: Mutex::default(),
+            trees: TreeCache::default(),
         }
     }
 
@@ -70,6 +73,17 @@ impl Backend {
             return Err(Error::damaged(format!("{path} is too short")));
         }
         Ok(data)
+    }
+
+    fn get_trees(&self, id: &Id, range: Range<u64>) -> Result<Bytes> {
+        self.watch.step()?;
+        match self.trees.get(id, || self.get(FileType::Pack, id, None)) {
+            Ok(Some(pack)) if range.end <= pack.len() as u64 => {
+                Ok(pack.slice(range.start as usize..range.end as usize))
+            }
+            // One bad sector must not cost the pack's other trees.
+            Ok(_) | Err(_) => self.get(FileType::Pack, id, Some(range)),
+        }
     }
 
     /// Writes a file under the hash of its content.
@@ -167,9 +181,13 @@ impl ReadBackend for Backend {
         }
     }
 
-    fn read_partial(&self, kind: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
-        let start = u64::from(offset);
-        self.noting(self.get(kind, id, Some(start..start + u64::from(length))))
+    fn read_partial(&self, kind: FileType, id: &Id, is_tree: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
+        self.noting(if is_tree && kind == FileType::Pack {
+            self.get_trees(id, range)
+        } else {
+            self.get(kind, id, Some(range))
+        })
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

@@ -18,8 +18,12 @@ pub struct Error {
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
     Invalid,
-    /// The target does not exist, does not answer, or failed.
+    /// The target does not exist, or failed.
     Unavailable,
+    /// No connection to the target came about.
+    Unreachable,
+    /// The target is overloaded or too slow, or has closed the connection.
+    Busy,
     /// The target refused the credentials, or is read-only.
     Denied,
     Full,
@@ -47,10 +51,16 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// Whether the same request to the target may succeed later.
+    pub(crate) fn is_temporary(self) -> bool {
+        matches!(self, Self::Unreachable | Self::Busy)
+    }
+
     /// Returns the remedy, for the kinds that have the same one in every case.
     fn advice(self) -> Option<&'static str> {
         Some(match self {
-            Self::Unavailable => "check that the target exists and that this host reaches it",
+            Self::Busy => "try again later, or check the state of the target's server",
+            Self::Unavailable | Self::Unreachable => "check that the target exists and that this host reaches it",
             Self::Denied => "check the target's credentials and permissions",
             Self::Full => "make room on the target",
             Self::WrongKey => "use the recovery key that was shown when this target was set",

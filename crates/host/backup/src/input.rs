@@ -4,19 +4,16 @@
 
 use std::io::{self, Read};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::job::Signal;
-use crate::watch::Watch;
+use crate::watch::{CHECK_PERIOD, Watch};
 
 const CHUNK_BYTES: usize = 64 << 10;
 const QUEUED_CHUNKS: usize = 4;
 const MAX_SIGNAL_BYTES: usize = 256;
-/// Time after which a waiting job looks whether it has failed. Input wakes it at once.
-const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) struct Input {
     chunks: Receiver<Bytes>,

@@ -30,6 +30,7 @@ mod restore;
 mod scratch;
 mod snapshot;
 mod store;
+mod tree_cache;
 mod volume;
 mod walk;
 mod watch;

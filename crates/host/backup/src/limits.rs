@@ -13,6 +13,8 @@ use crate::watch::Watch;
 
 /// Time without progress after which a job fails.
 pub(crate) const STALL_LIMIT: Duration = Duration::from_mins(10);
+/// Time for which a request to the target is repeated. It must stay below [`STALL_LIMIT`].
+pub(crate) const LONGEST_OUTAGE: Duration = Duration::from_mins(8);
 /// Time that a cancelled or stalled job has to remove its lock and its files.
 pub(crate) const CANCEL_GRACE: Duration = Duration::from_secs(30);
 /// Linux derives the I/O priority from this: best effort, level 6 of 0 to 7.

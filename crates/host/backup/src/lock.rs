@@ -20,11 +20,13 @@ use crate::repository::Session;
 /// restic's refresh period, and the age at which it takes a lock for stale.
 const REFRESH_PERIOD: Duration = Duration::from_mins(5);
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
-/// Age at which a job gives up its own lock. The rest is a margin for clocks and for requests under way.
-const TRUSTED_FOR: SignedDuration = SignedDuration::from_mins(20);
+/// Age at which a job gives up its own lock. The rest is a margin for clocks and for requests that are repeated.
+const TRUSTED_FOR: SignedDuration = SignedDuration::from_mins(15);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
+    /// Like `Shared`, for a job that can do without its lock.
+    Reading,
     Shared,
     Exclusive,
 }
@@ -88,14 +90,15 @@ impl Lock {
         Self::take_with_period(session, access, REFRESH_PERIOD)
     }
 
-    /// Takes a shared lock if the target can be written. A full or read-only target must still restore.
-    pub(crate) fn take_for_reading(session: &Session) -> Result<Option<Self>> {
-        match Self::take(session, Access::Shared) {
-            Err(error) if error.kind != ErrorKind::Locked => {
-                Holder::new(session, Access::Shared).yield_to_others().map(|()| None)
-            }
-            other => other.map(Some),
+    /// Takes a shared lock if possible. A restore must also work on a target that is full, read-only or locked by a
+    /// dead host. A prune that does run can remove data, but cannot change it.
+    pub(crate) fn take_for_reading(session: &Session) -> Option<Self> {
+        let lock = Self::take(session, Access::Reading).ok();
+        if lock.is_none() {
+            // This only notes a conflict.
+            let _ = Holder::new(session, Access::Reading).yield_to_others();
         }
+        lock
     }
 
     fn take_with_period(session: &Session, access: Access, period: Duration) -> Result<Self> {
@@ -126,8 +129,12 @@ impl Drop for Lock {
             drop(stop);
             let _ = thread.join();
         }
-        // A lock that stays becomes stale.
-        let _ = self.holder.backend.store.remove(&locked(&self.holder.path));
+        // A lock that stays becomes stale. Until then an exclusive one stops other hosts' backups.
+        let (store, path) = (&self.holder.backend.store, locked(&self.holder.path));
+        let _ = match self.holder.access {
+            Access::Exclusive => store.remove(&path),
+            Access::Reading | Access::Shared => store.try_to_remove(&path),
+        };
     }
 }
 
@@ -145,7 +152,12 @@ impl Holder {
         let file = LockFile::new(self.access);
         let sealed = self.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let path = format!("{}/{}", self.folder(), hex::encode(sha256(&sealed)));
-        self.backend.store.write(&path, &[sealed.into()])?;
+        match self.access {
+            Access::Reading => self.backend.store.try_to_write(&path, &[sealed.into()])?,
+            Access::Shared | Access::Exclusive => self.backend.store.write(&path, &[sealed.into()])?,
+        }
+        // A refresh that took too long must not revive the lock.
+        self.backend.check_lock()?;
         self.backend.set_locked_until(file.time + TRUSTED_FOR);
         Ok(path)
     }
@@ -192,10 +204,14 @@ impl Holder {
         let Some(other) = other else { return Ok(()) };
         if other.is_stale() {
             // A read-only target keeps it.
-            let _ = self.backend.store.remove(path);
+            let _ = self.backend.store.try_to_remove(path);
         } else if other.exclusive || self.access == Access::Exclusive {
             let LockFile { pid, hostname, time, .. } = other;
-            return Err(Error::new(ErrorKind::Locked, format!("process {pid} on {hostname} locked it at {time:.0}")));
+            let conflict = format!("process {pid} on {hostname} locked it at {time:.0}");
+            if self.access != Access::Reading {
+                return Err(Error::new(ErrorKind::Locked, conflict));
+            }
+            self.backend.watch.note_prune(conflict);
         }
         Ok(())
     }
@@ -212,7 +228,8 @@ mod tests {
 
     fn session() -> (tempfile::TempDir, Session) {
         let folder = tempfile::tempdir().unwrap();
-        let store = crate::store::connect(&Target::Folder(folder.path().display().to_string())).unwrap();
+        let target = Target::Folder(folder.path().display().to_string());
+        let store = crate::store::connect(&target, Duration::ZERO, &Default::default()).unwrap();
         let repository = Repository::new(&RecoveryKey::new([7; 32]), "db");
         (folder, Session::open_or_create(store, &repository, &Default::default(), &|_| Ok(())).unwrap())
     }
@@ -234,9 +251,17 @@ mod tests {
         drop(shared);
         let exclusive = Lock::take(&session, Access::Exclusive).unwrap();
         assert_eq!(refusal(&session, Access::Shared), Some(ErrorKind::Locked));
-        assert!(Lock::take_for_reading(&session).is_err());
         drop(exclusive);
         assert_eq!(names(&session), [""; 0]);
+    }
+
+    #[test]
+    fn a_reader_goes_on_beside_an_exclusive_lock_and_is_repeated_if_it_misses_data() {
+        let (_folder, session) = session();
+        let _exclusive = Lock::take(&session, Access::Exclusive).unwrap();
+        assert!(Lock::take_for_reading(&session).is_some());
+        assert_eq!(session.backend.watch.check(), Ok(()));
+        assert_eq!(session.backend.watch.fail(Error::damaged("a pack is missing")).kind, ErrorKind::Locked);
     }
 
     #[test]

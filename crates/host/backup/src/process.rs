@@ -107,7 +107,9 @@ fn supervise(
 
 fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
     let watch = &context.watch;
-    let store = context.in_background(|| store::connect(&job.target))?;
+    let is_query = matches!(job.action, Action::Init { .. } | Action::Catalog { .. });
+    let patience = if is_query { skep_outbound::retry::PATIENCE } else { limits::LONGEST_OUTAGE };
+    let store = context.in_background(|| store::connect(&job.target, patience, watch))?;
     let open = |repository| Session::open(store.clone(), repository, watch);
     match &job.action {
         Action::Init { repository } => catalog::initialize(store.clone(), repository, watch),

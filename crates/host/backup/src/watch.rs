@@ -2,12 +2,16 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use rustic_core::{ProgressBars, ProgressType, RusticProgress};
 use skep_os::locked;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::job::Progress;
+
+/// Time after which a waiting job looks whether it has failed.
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watch(Arc<Shared>);
@@ -18,12 +22,23 @@ struct Shared {
     /// A count that grows while the job is not stalled.
     steps: AtomicU64,
     failure: OnceLock<Error>,
+    /// Describes the lock of a prune that may run beside this job.
+    prune: OnceLock<String>,
 }
 
 impl Watch {
     /// Fails the job, and returns its first error. rustic_core only logs some errors, so they are recorded here.
     pub(crate) fn fail(&self, error: Error) -> Error {
+        let error = match self.0.prune.get().filter(|_| error.kind == ErrorKind::Damaged) {
+            Some(lock) => Error::new(ErrorKind::Locked, format!("{error}, perhaps because of a prune: {lock}")),
+            None => error,
+        };
         self.0.failure.get_or_init(|| error).clone()
+    }
+
+    /// From now on, a repository that seems damaged is a reason to repeat the job.
+    pub(crate) fn note_prune(&self, lock: String) {
+        self.0.prune.get_or_init(|| lock);
     }
 
     pub(crate) fn check(&self) -> Result<()> {
@@ -34,6 +49,16 @@ impl Watch {
     pub(crate) fn step(&self) -> Result<()> {
         self.0.steps.fetch_add(1, Ordering::Relaxed);
         self.check()
+    }
+
+    /// Returns early if the job fails. The wait is no progress.
+    pub(crate) fn sleep(&self, time: Duration) -> Result<()> {
+        let began = Instant::now();
+        while began.elapsed() < time {
+            self.check()?;
+            std::thread::sleep(CHECK_PERIOD);
+        }
+        Ok(())
     }
 
     pub(crate) fn steps(&self) -> u64 {

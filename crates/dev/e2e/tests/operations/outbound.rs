@@ -35,9 +35,11 @@ fn registries_buckets_git_alerts_and_acme_use_the_daemons_proxy() {
 
 #[test]
 fn registries_buckets_git_alerts_and_acme_trust_the_setting_trusted_ca() {
-    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    let collector = ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://node1:8443");
+    let Some(shell) = Shell::of(Lab::launch(&["--workers", "1"], &[collector])) else { return };
     let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1";
-    let signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=IP:$NODE1";
+    let signed =
+        "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=IP:$NODE1,DNS:node1";
     shell.sh(&format!("{request} -subj /CN=authority -keyout ca.key -out ca.pem")).ok();
     shell
         .sh(&format!("{request} -subj /CN=server -keyout both.pem {signed} >certificate; cat certificate >>both.pem"))
@@ -46,6 +48,9 @@ fn registries_buckets_git_alerts_and_acme_trust_the_setting_trusted_ca() {
     let callers = callers(&format!("{}:8443", shell.lab.address(1)));
     let pull = &callers[0].0;
     shell.sh(pull).fails("certificate signed by unknown authority");
+    for (script, _) in &callers[1..4] {
+        shell.says(script, "the setting trusted-ca");
+    }
 
     shell.sh("skep settings set trusted-ca=@ca.pem").ok();
     shell.soon(pull, "denied");
@@ -53,6 +58,7 @@ fn registries_buckets_git_alerts_and_acme_trust_the_setting_trusted_ca() {
         shell.sh(script);
         shell.soon("cat server.log", &format!(" {path}"));
     }
+    shell.soon("docker node ls; cat server.log", " /v1/traces");
     shell.sh("skep settings set trusted-ca=").ok();
     shell.soon(pull, "certificate signed by unknown authority");
 }

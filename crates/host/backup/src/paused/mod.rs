@@ -48,6 +48,8 @@ pub(crate) fn save(
     context: &Context,
 ) -> Result<(Archived, Timestamp)> {
     let last_pass = context.in_background(|| prepare(session, &mut volume, &scratch))?;
+    // The run's other jobs may need this one's connection before the freeze can begin.
+    session.backend.store.set_idle(true);
     context.announce(Event::Prepared);
     let Signal::Frozen { moment } = input.signal()? else { return Err(thawed_early()) };
 
@@ -60,6 +62,7 @@ pub(crate) fn save(
     if input.signal()? != Signal::Thawed {
         return Err(thawed_early());
     }
+    session.backend.store.set_idle(false);
     Ok((context.in_background(|| finish(session, scratch, last_pass, &captured))?, moment))
 }
 

@@ -26,7 +26,7 @@ use crate::snapshot::{self, DATA_FOLDER};
 
 pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Outcome> {
     let staging = Staging::create(folder)?;
-    let lock = Lock::take_for_reading(session)?;
+    let lock = Lock::take_for_reading(session);
     let file = session.snapshot(id)?;
     let needed = snapshot::disk_bytes(&file).unwrap_or(0);
     staging.scratch.ensure_room(needed).map_err(|error| unwritable(folder, &error))?;
@@ -38,7 +38,7 @@ pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Outc
 
 /// Writes only if half of the disk's room stays free, since nobody has asked for a test restore.
 pub(crate) fn verify(session: &Session, id: &str, scratch: Option<&Path>) -> Result<Outcome> {
-    let _lock = Lock::take_for_reading(session)?;
+    let _lock = Lock::take_for_reading(session);
     let file = session.snapshot(id)?;
     let staging = match scratch.zip(snapshot::disk_bytes(&file)) {
         Some((folder, needed)) => Staging::create_if_room(folder, needed.saturating_mul(2))?,

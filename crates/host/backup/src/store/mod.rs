@@ -2,17 +2,20 @@
 
 mod folder;
 mod http;
+mod remote;
 mod s3;
 mod sftp;
 mod ssh;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use skep_model::backup::{Target, check_word};
 
 use crate::error::{Error, Result};
+use crate::watch::Watch;
 
 /// Folder of a repository for files that are being written. restic ignores it.
 pub(crate) const DRAFTS: &str = "tmp";
@@ -36,18 +39,37 @@ pub(crate) trait Store: Send + Sync {
     /// Writes a file durably, and whole or not at all. Missing folders are created, but never the target's own.
     fn write(&self, path: &str, parts: &[Bytes]) -> Result<()>;
 
+    /// Like `write`, but does not wait for the end of an outage. Some servers answer with 500 while they are full.
+    fn try_to_write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
+        self.write(path, parts)
+    }
+
     /// Removes a file, if it exists.
     fn remove(&self, path: &str) -> Result<()>;
+
+    /// Like `remove`, but does not wait for the end of an outage.
+    fn try_to_remove(&self, path: &str) -> Result<()> {
+        self.remove(path)
+    }
+
+    /// Whether it holds a connection open, and is useless once that breaks.
+    fn is_one_connection(&self) -> bool {
+        false
+    }
+
+    /// An idle store holds no connection between its requests, since a server may allow only a few.
+    fn set_idle(&self, _is_idle: bool) {}
 }
 
-/// Connects to a target, and fails if it does not exist.
-pub(crate) fn connect(target: &Target) -> Result<Arc<dyn Store>> {
+/// Connects to a target, and fails if it does not exist. A request to a server is repeated for the time `patience`.
+pub(crate) fn connect(target: &Target, patience: Duration, watch: &Watch) -> Result<Arc<dyn Store>> {
     target.validate()?;
-    Ok(match target {
-        Target::Folder(path) => Arc::new(folder::Folder::open(path.as_ref())?),
-        Target::S3(target) => Arc::new(s3::Bucket::connect(target)?),
-        Target::Sftp(target) => Arc::new(sftp::Sftp::connect(target)?),
-    })
+    let connect: remote::Connect = match target.clone() {
+        Target::Folder(path) => return Ok(Arc::new(folder::Folder::open(path.as_ref())?)),
+        Target::S3(target) => Box::new(move || Ok(Arc::new(s3::Bucket::connect(&target)?))),
+        Target::Sftp(target) => Box::new(move || Ok(Arc::new(sftp::Sftp::connect(&target)?))),
+    };
+    Ok(Arc::new(remote::Remote::open(connect, patience, watch)?))
 }
 
 pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {

@@ -1,26 +1,21 @@
 //! A target in an S3 bucket.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
-use skep_model::backup::S3Target;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use skep_model::backup::{S3Target, check_word};
 use tokio::runtime::Runtime;
 
+use super::http::Client;
 use super::{Entry, Store};
 use crate::error::{Error, ErrorKind, Result};
 
-/// Retries bridge a failure of a few seconds. After a longer one the daemon repeats the job.
-const RETRY: RetryConfig = RetryConfig {
-    backoff: BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: Duration::from_secs(4), base: 3.0 },
-    max_retries: 5,
-    retry_timeout: Duration::from_secs(600),
-};
 const MAX_CAUSE_CHARACTERS: usize = 300;
 
 pub(super) struct Bucket {
@@ -30,7 +25,23 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
+    /// If the server refuses the target's region and names another, that one is used.
     pub(super) fn connect(target: &S3Target) -> Result<Self> {
+        let http = Client::new(target)?;
+        let bucket = Self::new(target, http.clone())?;
+        let Err(refusal) = bucket.probe() else { return Ok(bucket) };
+        let answer = refusal.to_string();
+        let named = http.named_region.get().map(String::as_str).or_else(|| element(&answer, "Region"));
+        let is_other = |region: &&str| *region != target.region && check_word("region", region, "_-").is_ok();
+        let Some(region) = named.filter(is_other) else { return Err(explain("opening the bucket", &refusal)) };
+
+        let target = S3Target { region: region.to_owned(), ..target.clone() };
+        let bucket = Self::new(&target, Client::new(&target)?)?;
+        bucket.probe().map_err(|error| explain(&format!("opening the bucket, whose region is {region}"), &error))?;
+        Ok(bucket)
+    }
+
+    fn new(target: &S3Target, http: Client) -> Result<Self> {
         // With both keys set, object_store asks no metadata service for credentials.
         let client = AmazonS3Builder::new()
             .with_access_key_id(target.access_key.expose())
@@ -41,16 +52,18 @@ impl Bucket {
             .with_bucket_name(&target.bucket)
             // Some providers lack the request that deletes several objects.
             .with_disable_bulk_delete(true)
-            .with_retry(RETRY)
-            .with_http_connector(super::http::Client::new()?)
+            // `remote.rs` repeats requests, and stops when the job is cancelled.
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(http)
             .build()
             .map_err(Error::internal)?;
-        let bucket = Self { client, prefix: target.prefix.clone(), runtime: super::runtime()? };
-        let prefix = format!("{}/", bucket.key(""));
+        Ok(Self { client, prefix: target.prefix.clone(), runtime: super::runtime()? })
+    }
+
+    fn probe(&self) -> object_store::Result<()> {
+        let prefix = format!("{}/", self.key(""));
         let one = PaginatedListOptions { max_keys: Some(1), ..Default::default() };
-        let probe = bucket.client.list_paginated(Some(prefix.trim_start_matches('/')), one);
-        bucket.runtime.block_on(probe).map_err(|error| explain("opening the bucket", &error))?;
-        Ok(bucket)
+        self.runtime.block_on(self.client.list_paginated(Some(prefix.trim_start_matches('/')), one)).map(drop)
     }
 
     fn key(&self, path: &str) -> Path {
@@ -97,22 +110,34 @@ impl Store for Bucket {
 
 /// Describes an error by its innermost cause. object_store has the server's answer only as text.
 fn explain(action: &str, error: &object_store::Error) -> Error {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    let (kind, text) = classify(&cause.to_string());
-    Error::new(kind, format!("{action}: {text}"))
+    let causes = || std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |cause| cause.source());
+    let (by_status, text) = classify(&causes().last().map(ToString::to_string).unwrap_or_default());
+    let kind = match causes().find_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind) {
+        Some(HttpErrorKind::Connect) if text.contains("invalid peer certificate") => ErrorKind::Invalid,
+        Some(HttpErrorKind::Connect) => ErrorKind::Unreachable,
+        Some(HttpErrorKind::Request) => ErrorKind::Busy,
+        Some(_) | None => by_status,
+    };
+    Error::new(kind, format!("{action}: {}", skep_outbound::tls::with_advice(text)))
+}
+
+/// Returns the text of an XML element.
+fn element<'a>(answer: &'a str, name: &str) -> Option<&'a str> {
+    Some(answer.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
 
 /// Keeps the status and S3's error code, and drops the rest of the answer, which can quote the access key.
 fn classify(cause: &str) -> (ErrorKind, String) {
-    let code = cause.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
+    let cause = cause.trim_start_matches("Server returned non-2xx status code: ");
+    let number = cause.get(..3).and_then(|digits| digits.parse().ok());
+    let code = element(cause, "Code").unwrap_or_default();
     let status = cause.split('<').next().unwrap_or_default().trim_end();
     let kind = if code.contains("Quota") || code.contains("StorageFull") || status.contains("507 Insufficient") {
         ErrorKind::Full
     } else if status.contains("401 Unauthorized") || status.contains("403 Forbidden") {
         ErrorKind::Denied
+    } else if number.is_some_and(skep_outbound::retry::is_temporary) || code == "RequestTimeout" {
+        ErrorKind::Busy
     } else {
         ErrorKind::Unavailable
     };

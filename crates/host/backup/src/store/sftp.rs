@@ -29,7 +29,7 @@ pub(super) struct Sftp {
     session: RawSftpSession,
     root: String,
     can_sync: bool,
-    _ssh: Ssh,
+    ssh: Ssh,
     runtime: Runtime,
 }
 
@@ -40,15 +40,19 @@ impl Sftp {
             let (ssh, streams) = Ssh::start(target)?;
             let session = RawSftpSession::new(streams);
             session.set_timeout(REQUEST_TIMEOUT_SECONDS);
-            let version = match session.init().await {
+            let version = match while_connected(&ssh, session.init()).await {
                 Ok(version) => version,
                 Err(error) => return Err(ssh.failure(format!("starting SFTP: {error}")).await),
             };
-            let folder = session.opendir(&target.path).await.map_err(|error| explain("opening the folder", &error))?;
-            session.close(folder.handle).await.map_err(|error| explain("closing the folder", &error))?;
+            let visit = async { session.close(session.opendir(&target.path).await?.handle).await };
+            while_connected(&ssh, visit).await.map_err(|error| explain("opening the folder", &error))?;
             Ok((ssh, session, version.extensions.contains_key(FSYNC)))
         })?;
-        Ok(Self { session, root: target.path.clone(), can_sync, _ssh: ssh, runtime })
+        Ok(Self { session, root: target.path.clone(), can_sync, ssh, runtime })
+    }
+
+    fn run<T>(&self, requests: impl Future<Output = Answer<T>>) -> Answer<T> {
+        self.runtime.block_on(while_connected(&self.ssh, requests))
     }
 
     fn path(&self, path: &str) -> String {
@@ -112,9 +116,15 @@ impl Sftp {
         let written = self.write_blocks(&handle, &parts.concat()).await;
         let closed = self.session.close(&handle).await;
         written.and(closed)?;
-        self.session.rename(self.path(draft), self.path(path)).await?;
-        self.sync_folder(folder).await;
-        Ok(())
+        if let Err(error) = self.session.rename(self.path(draft), self.path(path)).await {
+            // An earlier try may have lost only its answer, and SFTP renames onto no existing file.
+            let present = unless(StatusCode::NoSuchFile, self.download(path, None).await)?;
+            if present.is_none_or(|data| data != parts.concat()) {
+                return Err(error);
+            }
+            self.session.remove(self.path(draft)).await?;
+        }
+        self.sync_folder(folder).await
     }
 
     async fn write_blocks(&self, handle: &str, data: &[u8]) -> Answer<()> {
@@ -136,9 +146,12 @@ impl Sftp {
         let mut parent = "";
         for folder in ancestors(path) {
             match self.session.mkdir(self.path(folder), with_mode(0o700)).await {
-                Ok(_) => self.sync_folder(parent).await,
-                Err(_) if self.session.stat(self.path(folder)).await.is_ok() => {}
-                Err(error) => return Err(error),
+                Ok(_) => self.sync_folder(parent).await?,
+                Err(error) => match self.session.stat(self.path(folder)).await {
+                    Ok(_) => {}
+                    Err(SftpError::Status(_)) => return Err(error),
+                    Err(broken) => return Err(broken),
+                },
             }
             parent = folder;
         }
@@ -146,57 +159,75 @@ impl Sftp {
     }
 
     /// Syncs a folder if the server opens it as a file, as OpenSSH does. SFTP has no request for it.
-    async fn sync_folder(&self, folder: &str) {
-        if self.can_sync
-            && let Ok(opened) = self.session.open(self.path(folder), OpenFlags::READ, FileAttributes::empty()).await
-        {
-            let _ = self.session.fsync(&opened.handle).await;
-            let _ = self.session.close(opened.handle).await;
+    async fn sync_folder(&self, folder: &str) -> Answer<()> {
+        if !self.can_sync {
+            return Ok(());
+        }
+        let sync = async {
+            let handle = self.session.open(self.path(folder), OpenFlags::READ, FileAttributes::empty()).await?.handle;
+            let synced = self.session.fsync(&handle).await;
+            self.session.close(handle).await.and(synced)
+        };
+        match sync.await {
+            Ok(_) | Err(SftpError::Status(_)) => Ok(()),
+            Err(broken) => Err(broken),
         }
     }
 
-    async fn is_full(&self) -> bool {
-        let space = self.session.statvfs(&self.root).await;
+    fn is_full(&self) -> bool {
+        let space = self.run(self.session.statvfs(&self.root));
         space.is_ok_and(|space| space.blocks_avail.saturating_mul(space.fragment_size) < FULL_BELOW_BYTES)
     }
 }
 
 impl Store for Sftp {
+    fn is_one_connection(&self) -> bool {
+        true
+    }
+
     fn folders(&self) -> Result<Vec<String>> {
-        let entries = self.runtime.block_on(self.list("")).map_err(|error| explain("listing the folder", &error))?;
+        let entries = self.run(self.list("")).map_err(|error| explain("listing the folder", &error))?;
         Ok(entries.into_iter().filter(|entry| entry.attrs.file_type().is_dir()).map(|entry| entry.filename).collect())
     }
 
     fn files(&self, folder: &str) -> Result<Vec<Entry>> {
-        self.runtime.block_on(self.list_deep(folder)).map_err(|error| explain(&format!("listing {folder}"), &error))
+        self.run(self.list_deep(folder)).map_err(|error| explain(&format!("listing {folder}"), &error))
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
-        let data = unless(StatusCode::NoSuchFile, self.runtime.block_on(self.download(path, range)));
+        let data = unless(StatusCode::NoSuchFile, self.run(self.download(path, range)));
         data.map_err(|error| explain(&format!("reading {path}"), &error))
     }
 
     fn write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
         let draft = draft_of(path);
-        self.runtime.block_on(async {
-            let Err(error) = self.upload(path, &draft, parts).await else { return Ok(()) };
-            let is_full = self.is_full().await;
+        let Err(error) = self.run(self.upload(path, &draft, parts)) else { return Ok(()) };
+        if matches!(error, SftpError::Status(_)) {
+            let is_full = self.is_full();
             // The next prune removes a draft that stays.
-            let _ = self.session.remove(self.path(&draft)).await;
-            match is_full {
-                true => Err(Error::new(ErrorKind::Full, format!("writing {path}: the server's disk is full"))),
-                false => Err(explain(&format!("writing {path}"), &error)),
+            let _ = self.run(self.session.remove(self.path(&draft)));
+            if is_full {
+                return Err(Error::new(ErrorKind::Full, format!("writing {path}: the server's disk is full")));
             }
-        })
+        }
+        Err(explain(&format!("writing {path}"), &error))
     }
 
     fn remove(&self, path: &str) -> Result<()> {
-        self.runtime.block_on(async {
-            let removed = unless(StatusCode::NoSuchFile, self.session.remove(self.path(path)).await);
-            removed.map_err(|error| explain(&format!("removing {path}"), &error))?;
-            self.sync_folder(ancestors(path).last().unwrap_or_default()).await;
-            Ok(())
-        })
+        let removal = async {
+            unless(StatusCode::NoSuchFile, self.session.remove(self.path(path)).await)?;
+            self.sync_folder(ancestors(path).last().unwrap_or_default()).await
+        };
+        self.run(removal).map_err(|error| explain(&format!("removing {path}"), &error))
+    }
+}
+
+/// russh-sftp leaves a request unanswered until its time-out, if it is sent just when the connection ends.
+async fn while_connected<T>(ssh: &Ssh, requests: impl Future<Output = Answer<T>>) -> Answer<T> {
+    tokio::select! {
+        biased;
+        answer = requests => answer,
+        () = ssh.ended() => Err(SftpError::UnexpectedBehavior("ssh has ended".to_owned())),
     }
 }
 
@@ -218,7 +249,7 @@ fn explain(action: &str, error: &SftpError) -> Error {
             (ErrorKind::Denied, status.error_message.clone())
         }
         SftpError::Status(status) => (ErrorKind::Unavailable, status.error_message.clone()),
-        other => (ErrorKind::Unavailable, format!("the connection failed ({other})")),
+        other => (ErrorKind::Busy, format!("the connection failed ({other})")),
     };
     Error::new(kind, format!("{action}: {cause}"))
 }

@@ -5,14 +5,17 @@ use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use skep_model::backup::SftpTarget;
+use skep_os::locked;
 use tokio::io::{AsyncReadExt, Join};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::watch::CHECK_PERIOD;
 
 const OPTIONS: [&str; 14] = [
     "BatchMode=yes",
@@ -34,7 +37,7 @@ const MAX_LOG_BYTES: u64 = 4096;
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Ssh {
-    child: Child,
+    child: Mutex<Child>,
     _files: [MemoryFile; 2],
 }
 
@@ -55,13 +58,22 @@ impl Ssh {
             .spawn()
             .map_err(|error| Error::invalid(format!("starting ssh: {error}: install OpenSSH's client on this host")))?;
         let (output, input) = child.stdout.take().zip(child.stdin.take()).ok_or(Error::internal("ssh has no pipes"))?;
-        Ok((Self { child, _files: [key, known_hosts] }, tokio::io::join(output, input)))
+        Ok((Self { child: Mutex::new(child), _files: [key, known_hosts] }, tokio::io::join(output, input)))
+    }
+
+    /// Returns when ssh has ended.
+    pub(super) async fn ended(&self) {
+        let is_running = || matches!(locked(&self.child).try_wait(), Ok(None));
+        while is_running() {
+            tokio::time::sleep(CHECK_PERIOD).await;
+        }
     }
 
     /// Returns the reason why no session began, from the log of ssh if it has one.
-    pub(super) async fn failure(mut self, fallback: String) -> Error {
+    pub(super) async fn failure(self, fallback: String) -> Error {
         let mut log = Vec::new();
-        if let Some(errors) = self.child.stderr.take() {
+        let errors = locked(&self.child).stderr.take();
+        if let Some(errors) = errors {
             // An ssh that still runs has logged all that it is going to.
             let _ = tokio::time::timeout(LOG_TIMEOUT, errors.take(MAX_LOG_BYTES).read_to_end(&mut log)).await;
         }
@@ -72,8 +84,21 @@ impl Ssh {
         if log.contains("Load key") {
             return Error::new(ErrorKind::Denied, "ssh cannot read the private key, which must have no passphrase");
         }
-        let kind = if log.contains("Permission denied") { ErrorKind::Denied } else { ErrorKind::Unavailable };
-        Error::new(kind, log.lines().last().map_or(fallback, |line| line.trim_end_matches('.').to_owned()))
+        Error::new(kind_of(&log), log.lines().last().map_or(fallback, |line| line.trim_end_matches('.').to_owned()))
+    }
+}
+
+fn kind_of(log: &str) -> ErrorKind {
+    let has_any = |signs: &[&str]| signs.iter().any(|sign| log.contains(sign));
+    if has_any(&["Permission denied", "Too many authentication failures"]) {
+        ErrorKind::Denied
+    } else if has_any(&["Unable to negotiate", "subsystem request failed"]) {
+        ErrorKind::Unavailable
+    } else if has_any(&["connect to host", "Could not resolve"]) {
+        ErrorKind::Unreachable
+    } else {
+        // A server with too many connections hangs up, and ssh does not always log that.
+        ErrorKind::Busy
     }
 }
 

@@ -121,7 +121,7 @@ fn a_target_that_is_absent_or_not_mounted_gets_no_new_repository() {
         access_key: Credential::new("access"),
         secret_key: Credential::new("secret"),
     });
-    assert_fails(fixture.back_up(), ErrorKind::Unavailable, "Connection refused");
+    assert_fails(fixture.back_up(), ErrorKind::Unreachable, "Connection refused");
 }
 
 #[test]

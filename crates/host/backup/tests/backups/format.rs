@@ -81,7 +81,7 @@ fn sftp_holds_backups_and_a_wrong_host_or_key_is_named() {
     }
     fixture.target = Target::Sftp(good);
     fixture.servers.clear();
-    assert_fails(fixture.back_up(), ErrorKind::Unavailable, "Connection refused");
+    assert_fails(fixture.back_up(), ErrorKind::Unreachable, "Connection refused");
 }
 
 #[test]

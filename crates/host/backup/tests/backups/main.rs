@@ -9,4 +9,6 @@ mod files;
 mod fixture;
 mod format;
 mod paused;
+mod relay;
+mod remote;
 mod servers;
