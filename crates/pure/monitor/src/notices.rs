@@ -26,6 +26,8 @@ pub const DEBOUNCE: Duration = Duration::from_secs(1);
 /// Pause after a channel's first failure. It doubles with each further one, up to [`MAX_RETRY_PAUSE`].
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(320);
+/// Most alerts that a failing channel still gets after they have ended. A server may refuse a long message.
+const MAX_MISSED: usize = 20;
 
 /// Pause after a change. It grows with the swarm, because each step reads all of it.
 pub fn debounce(view: &View) -> Duration {
@@ -43,7 +45,7 @@ pub struct Notice {
     scope: Scope,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     /// The alert [`NO_LEADER`], which each manager sends by itself and cannot store.
     Manager,
@@ -57,6 +59,9 @@ struct Retry {
     at: Timestamp,
 }
 
+/// The alerts whose start a channel has yet to take. It gets them even if they end first, and then their end.
+type Owed = BTreeMap<(&'static str, Scope), Problems>;
+
 #[derive(Default)]
 pub struct Notifier {
     alerts: Option<Alerts>,
@@ -68,6 +73,7 @@ pub struct Notifier {
     last_stored: SentAlerts,
     /// By channel.
     retries: BTreeMap<&'static str, Retry>,
+    owed: Owed,
     has_unsent: bool,
 }
 
@@ -83,10 +89,12 @@ impl Notifier {
         // The replicated state counts unless this leader has yet to write it.
         let is_unchanged = std::mem::replace(&mut self.last_stored, stored.clone()) == stored;
         self.sent_by_swarm = leads.then(|| self.sent_by_swarm.take().filter(|_| is_unchanged).unwrap_or(stored));
-        let mut notices = unsent(&settings, Scope::Manager, &of_manager, &mut self.sent_by_manager);
+        let mut notices = unsent(&settings, Scope::Manager, &of_manager, &self.owed, &mut self.sent_by_manager);
         if let Some(sent) = &mut self.sent_by_swarm {
-            notices.extend(unsent(&settings, Scope::Swarm, &of_swarm, sent));
+            notices.extend(unsent(&settings, Scope::Swarm, &of_swarm, &self.owed, sent));
         }
+        self.owed = notices.iter().map(|notice| ((notice.channel, notice.scope), notice.started.clone())).collect();
+        self.retries.retain(|channel, _| notices.iter().any(|notice| notice.channel == *channel));
         let count = notices.len();
         // A time further ahead than the pause comes from a clock that was set back since.
         let must_wait = |retry: &Retry| now < retry.at && retry.at <= now.plus(retry.pause);
@@ -104,6 +112,8 @@ impl Notifier {
             self.has_unsent = true;
             return;
         }
+        self.owed.remove(&(notice.channel, notice.scope));
+        self.has_unsent |= !except(&notice.started, &self.firing()).is_empty();
         let sent = match (notice.scope, &mut self.sent_by_swarm) {
             (Scope::Manager, _) => &mut self.sent_by_manager,
             (Scope::Swarm, Some(sent)) => sent,
@@ -127,22 +137,40 @@ impl Notifier {
         self.next_change.map_or(longest, |at| at.since(now).min(longest))
     }
 
+    /// Returns the problems of channels whose last message has failed. Every role reads alerts, so they lack the
+    /// error, which may quote the channel's secret URL.
+    pub fn failing_channels(&self) -> Problems {
+        let problems = self.retries.keys().map(|channel| {
+            let text = format!("Alerts cannot be sent by {channel}, so they are late. `skep alert test` shows why.");
+            (failure_of(channel), text)
+        });
+        problems.collect()
+    }
+
     pub fn firing(&self) -> Problems {
         self.alerts.as_ref().map_or_else(Problems::new, |alerts| alerts.firing().clone())
     }
 }
 
 /// Returns a message for each channel whose knowledge differs from `firing`. Forgets channels that were switched off.
-fn unsent(settings: &Settings, scope: Scope, firing: &Problems, sent: &mut SentAlerts) -> Vec<Notice> {
+fn unsent(settings: &Settings, scope: Scope, firing: &Problems, owed: &Owed, sent: &mut SentAlerts) -> Vec<Notice> {
     let configured = ALERT_CHANNELS.iter().filter(|setting| !settings.text(setting).is_empty());
     let channels: Vec<&'static str> = configured.map(|setting| setting.key).collect();
     sent.0.retain(|channel, _| channels.contains(&channel.as_str()));
     let nothing = Problems::new();
     let notices = channels.into_iter().map(|channel| {
         let known = sent.0.get(channel).unwrap_or(&nothing);
-        Notice { channel, started: except(firing, known), resolved: except(known, firing), scope }
+        let missed = except(owed.get(&(channel, scope)).unwrap_or(&nothing), firing);
+        let mut due: Problems = missed.into_iter().take(MAX_MISSED).chain(firing.clone()).collect();
+        due.remove(&failure_of(channel));
+        Notice { channel, started: except(&due, known), resolved: except(known, firing), scope }
     });
     notices.filter(|notice| !notice.started.is_empty() || !notice.resolved.is_empty()).collect()
+}
+
+/// Returns the key of the alert about a failing channel. That channel itself does not get it.
+fn failure_of(channel: &str) -> String {
+    format!("channel-failing/{channel}")
 }
 
 /// Returns the alerts that are in `these` and not in `those`.

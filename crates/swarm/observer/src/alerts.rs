@@ -48,6 +48,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     let mut present = problems(&observer.overview(Listed::Nothing)?, &node.certificates_in_use(), &settings, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
+    present.extend(notifier.failing_channels());
     let leads = node.managers().leader == node.info().node_id;
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();

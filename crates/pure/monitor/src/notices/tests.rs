@@ -64,3 +64,23 @@ fn a_follower_reports_only_that_there_is_no_leader() {
     assert_eq!(manager.notifier.firing().len(), 2);
     assert!(manager.notifier.to_store(manager.store.read()).is_none());
 }
+
+#[test]
+fn an_alert_that_ends_during_a_channels_outage_arrives_afterwards() {
+    let mut manager = Manager::new();
+    manager.run(0..2, &["a"], false);
+    assert!(manager.run(2..4, &["b"], false).is_empty());
+    manager.run(4..10, &[], false);
+    assert_eq!(Vec::from_iter(manager.notifier.failing_channels().into_keys()), ["channel-failing/alerts.ntfy"]);
+    assert_eq!(manager.run(10..60, &[], true), ["16+a", "16+b", "17-a", "17-b"]);
+    assert!(manager.notifier.failing_channels().is_empty());
+}
+
+#[test]
+fn a_channel_that_was_switched_off_is_not_failing() {
+    let mut manager = Manager::new();
+    manager.run(0..2, &["a"], false);
+    manager.write(vec![manager.store.read().put(Resource::new(ONLY, Settings::default()))]);
+    manager.run(2..3, &["a"], false);
+    assert!(manager.notifier.failing_channels().is_empty());
+}
