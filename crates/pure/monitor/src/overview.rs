@@ -12,7 +12,7 @@ use crate::health;
 use crate::metrics::Metrics;
 
 use crate::services::{image, is_down, node_of, service_rows, word};
-pub use crate::services::{mode_word, shown_status, task_name};
+pub use crate::services::{mode_word, shown_status};
 
 /// Most tasks in an overview with a focus.
 const MAX_FOCUSED_TASKS: usize = 5000;
@@ -133,7 +133,7 @@ fn node_problem(node: &Node) -> String {
 fn task_row(view: &View, task: &Task) -> TaskRow {
     let status = shown_status(view, task);
     TaskRow {
-        name: task_name(view, task),
+        name: view.task_name(task),
         pod: task.pod_name().unwrap_or_default(),
         service: task.service_id.to_string(),
         image: image(&task.spec),

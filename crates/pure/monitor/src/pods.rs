@@ -6,7 +6,7 @@ use skep_model::task::Task;
 use skep_model::{ServiceId, Timestamp};
 use skep_store::View;
 
-use crate::services::{is_down, node_of, task_name};
+use crate::services::{is_down, node_of};
 
 /// Returns the containers of all pods, or of one service's. In each slot the newest task comes first.
 pub fn rows(view: &View, service: Option<&ServiceId>, with_ended: bool) -> Vec<PodContainerRow> {
@@ -31,7 +31,7 @@ pub(crate) fn containers(view: &View, task: &Task) -> Vec<PodContainerRow> {
         };
         let runs = matches!(report.phase, ContainerPhase::Starting | ContainerPhase::Ready | ContainerPhase::Unready);
         PodContainerRow {
-            name: format!("{}.{}", task_name(view, task), lifecycle.name),
+            name: format!("{}.{}", view.task_name(task), lifecycle.name),
             id: report.container_id.clone(),
             node: node.map(|node| node.description.hostname.clone()).unwrap_or_default(),
             role: lifecycle.role.as_str().to_owned(),

@@ -13,7 +13,7 @@ use skep_store::View;
 
 use crate::blobs;
 use crate::rows::hostname;
-use crate::services::{image, stack_of, task_name};
+use crate::services::{image, stack_of};
 
 pub const MAX_HITS: usize = 50;
 /// Limit of the text that is searched for, in bytes.
@@ -84,7 +84,7 @@ pub fn search(view: &View, role: &Role, text: &str) -> Vec<SearchHit> {
     }
     for task in view.tasks().filter(|task| task.is_live()) {
         let node = task.node_id.as_ref().map(|node| hostname(view, node)).unwrap_or_default();
-        hits.offer("task", task.id.as_str(), &task_name(view, task), &node);
+        hits.offer("task", task.id.as_str(), &view.task_name(task), &node);
     }
     if *role == Role::Admin {
         for account in view.all::<Account>() {

@@ -121,7 +121,7 @@ fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Findi
         let (_, error, task) = last_failure(view, service)?;
         let has_exited = task.status.state == TaskState::Complete;
         let error = if has_exited { "it exited with code 0, but is meant to keep running" } else { error };
-        let says = format!("{} failed recently: {error}.", task_name(view, task));
+        let says = format!("{} failed recently: {error}.", view.task_name(task));
         Some(Finding { about: Topic::Failing, says, advice: String::new() })
     })
 }
@@ -187,16 +187,6 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
 fn awaits_move(view: &View, service: &Service, task: &Task) -> bool {
     let homed = mounts::of_task(service, task);
     homed.iter().filter_map(|mount| view.get::<Volume>(&mount.name)).any(|volume| volume.status.moving.is_some())
-}
-
-/// `web.1`, or `web.node2` in a global service and in the first slot of a job.
-pub fn task_name(view: &View, task: &Task) -> String {
-    match node_of(view, task) {
-        Some(node) if matches!(task.slot, None | Some(0)) => {
-            format!("{}.{}", task.service_name, node.description.hostname)
-        }
-        _ => task.slot_name(),
-    }
 }
 
 /// Whether the task is left alone on a node that is down.

@@ -216,6 +216,16 @@ impl View {
         task.node_id.as_ref().is_some_and(|id| self.is_node_lost(id))
     }
 
+    /// The task's name for people: `web.1`, or `web.node2` in a global service and in the first slot of a job.
+    pub fn task_name(&self, task: &Task) -> String {
+        match task.node_id.as_ref().and_then(|id| self.node(id)) {
+            Some(node) if matches!(task.slot, None | Some(0)) => {
+                format!("{}.{}", task.service_name, node.description.hostname)
+            }
+            _ => task.slot_name(),
+        }
+    }
+
     /// Whether the task counts as one of its service's running replicas: it is wanted, ready and not lost.
     pub fn is_up(&self, task: &Task) -> bool {
         task.is_wanted() && task.is_ready() && !self.is_lost(task)

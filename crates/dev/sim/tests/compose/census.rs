@@ -370,3 +370,54 @@ fn an_unchanged_deploy_fails_while_a_drained_task_has_nowhere_to_go() {
     assert_eq!(Census::of(swarm.view(), &the_service(&swarm)).running, 1);
     assert_eq!(skep_monitor::stacks::progress::unchanged(swarm.view(), STACK, swarm.now).unwrap().exit_code, 4);
 }
+
+#[test]
+fn a_deploy_that_continues_after_failures_ends_with_their_cause() {
+    let mut swarm = Swarm::new(1);
+    let outcome = swarm.deploy(
+        "services: {web: {image: broken, restart: always, deploy: {update_config: {failure_action: continue}}}}",
+    );
+    assert!(outcome.failure().is_some_and(|failure| failure.reason.contains("a task failed")), "{outcome:?}");
+}
+
+#[test]
+fn explain_names_a_drain_and_not_the_crash_before_it() {
+    let mut swarm = Swarm::new(2);
+    swarm.deploy(
+        "services: {web: {image: app, restart: always, deploy: {placement: {constraints: [node.role==worker]}}}}",
+    );
+    swarm.crash("web");
+    swarm.rest();
+    befall(&mut swarm, &[Fate::IsDrained]);
+    let explained = explain_tasks(swarm.view(), &the_service(&swarm), swarm.now);
+    assert!(explained.findings[explained.cause().unwrap()].says.contains("node2 is drained"), "{explained:?}");
+}
+
+#[test]
+fn explain_calls_a_global_task_by_its_hostname() {
+    let mut swarm = Swarm::new(1);
+    swarm.deploy("services: {web: {image: app, restart: 'no', deploy: {mode: global}}}");
+    end_a_task(&mut swarm, TaskState::Failed);
+    let explained = explain_tasks(swarm.view(), &the_service(&swarm), swarm.now);
+    assert!(explained.findings[0].says.starts_with("shop_web.node1 ended"), "{explained:?}");
+}
+
+#[test]
+fn a_plan_that_only_clears_a_failure_says_so() {
+    let good = "services: {web: {image: app}}";
+    let mut swarm = Swarm::new(1);
+    swarm.deploy(good);
+    swarm.deploy("services: {web: {image: broken}}");
+    assert_eq!(swarm.plan(good).others, ["The stack no longer shows the failure of revision 2."]);
+}
+
+#[test]
+fn a_rollback_names_the_failed_job_that_it_leaves_out() {
+    let compose = |image| json!({"services": {"job": {"image": image, "deploy": {"mode": "global-job"}}}}).to_string();
+    let mut swarm = Swarm::new(1);
+    swarm.deploy(&compose("app"));
+    swarm.deploy(&compose("broken"));
+    swarm.rest();
+    let rollback = Intent::RollBackStack(StackRollback { stack: STACK.into(), ..StackRollback::default() });
+    assert!(swarm.write(&rollback, false).warnings.concat().contains("leaves out shop_job"));
+}

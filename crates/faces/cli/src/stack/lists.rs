@@ -88,11 +88,8 @@ fn has_ended(task: &Task) -> bool {
 fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bool) -> Vec<Value> {
     let hostname =
         |task: &Task| nodes.iter().find(|node| node.id == task.node_id).map_or("", |node| &node.description.hostname);
-    // The last report from a node that is down or removed says nothing about the present.
-    let is_lost = |task: &Task| {
-        let node = nodes.iter().find(|node| node.id == task.node_id);
-        !task.node_id.is_empty() && !has_ended(task) && node.is_none_or(|node| node.status.state == "down")
-    };
+    let lost = BTreeSet::from_iter(detail.services.iter().flat_map(|member| &member.lost_tasks));
+    let is_lost = |task: &Task| lost.contains(&task.id);
     tasks.sort_by_key(|task| (task.slot, has_ended(task) || is_lost(task), std::cmp::Reverse(task.created_at.0)));
     let mut rows = Vec::new();
     for member in &detail.services {

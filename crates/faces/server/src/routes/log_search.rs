@@ -91,8 +91,7 @@ async fn open(node: &Node, query: &Params) -> Result<Vec<LogStream>> {
 fn matching(node: &Node, log: &TaskLog, wanted: &str) -> Option<LogLine> {
     let text = plain(String::from_utf8_lossy(&log.data).trim_end());
     let view = text.to_lowercase().contains(wanted).then(|| node.view().unwrap_or_default())?;
-    let task =
-        view.task(&log.task_id).map_or(log.task_id.to_string(), |task| skep_monitor::overview::task_name(&view, task));
+    let task = view.task(&log.task_id).map_or(log.task_id.to_string(), |task| view.task_name(task));
     let host = view.node(&log.node_id).map_or(log.node_id.as_str(), |node| &node.description.hostname);
     let source = match log.attributes.get(skep_model::pod::labels::CONTAINER) {
         Some(container) => format!("{task}.{container}@{host}"),

@@ -64,7 +64,7 @@ impl ServiceContext<'_> {
         }
         for (reason, tasks) in by_reason {
             let wait = if tasks.len() == 1 { "waits for its" } else { "wait for their" };
-            let says = format!("{} {wait} data: {}.", names(&tasks), reason.trim_end_matches('.'));
+            let says = format!("{} {wait} data: {}.", names(self.view, &tasks), reason.trim_end_matches('.'));
             let away = tasks.iter().filter(|task| self.view.is_lost(task)).find_map(|task| self.node(task));
             let advice = away.map(|node| {
                 format!("It is left alone on {0}, and counts as running again when {0} returns.", hostname(node))

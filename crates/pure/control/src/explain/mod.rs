@@ -239,7 +239,7 @@ impl<'a> ServiceContext<'a> {
                 } else {
                     format!(
                         "; it waits for {} to run, for at most {}",
-                        names(&waiting),
+                        names(self.view, &waiting),
                         span(patience(&self.service.spec))
                     )
                 };
@@ -271,7 +271,12 @@ impl<'a> ServiceContext<'a> {
             }
             let times = tasks.iter().filter(|t| ended(t)).count();
             let Some(last) = tasks.iter().rev().find(|t| ended(t)) else { continue };
-            if has_ended_well(self.service, last) {
+            // A later task was stopped for another reason, such as a drain, so the slot does not wait for this one.
+            let has_successor = tasks.iter().any(|task| {
+                task.meta.created_at > last.meta.created_at
+                    && matches!(task.status.state, TaskState::Running | TaskState::Shutdown)
+            });
+            if has_ended_well(self.service, last) || (has_successor && live.is_some()) {
                 continue;
             }
             let topic = if last.status.state == TaskState::Rejected && last.status.message == "preparing" {
@@ -302,7 +307,7 @@ impl<'a> ServiceContext<'a> {
         let has_succeeded = error == advice::EXIT_0;
         let mut says = format!(
             "{} {} on {}: {error} ({}, the last one {} ago).",
-            names(&tasks),
+            names(self.view, &tasks),
             if topic == Topic::Image { "could not run" } else { "ended" },
             hosts(self.view, &tasks),
             count(times, if has_succeeded { "known run" } else { "known failure" }),
@@ -342,7 +347,7 @@ impl<'a> ServiceContext<'a> {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
             let lacks_ingress = self.service.spec.is_on_ingress() && self.view.ingress_network().is_none();
             let error = if lacks_ingress { "the swarm has no ingress network" } else { &error };
-            let says = format!("{} {wait} for an address or a port: {error}.", names(&tasks));
+            let says = format!("{} {wait} for an address or a port: {error}.", names(self.view, &tasks));
             let advice = if lacks_ingress {
                 "Create one with `docker network create --driver overlay --ingress ingress`."
             } else if error == NOT_PROCESSED {
@@ -378,7 +383,7 @@ impl<'a> ServiceContext<'a> {
         for task in self.with(|task| begun(task) && !self.waits_for_data(task) && !pods::has_own_finding(task)) {
             let on = hosts(self.view, std::slice::from_ref(&task));
             let since = span(self.now.since(task.status.at));
-            let name = task.slot_name();
+            let name = self.view.task_name(&task);
             let says = match (task.status.state, task.start_after.filter(|at| *at > self.now)) {
                 (_, Some(at)) if task.desired_state < TaskState::Running => {
                     format!("{name} starts on {on} in {} (restart delay).", span(at.since(self.now)))

@@ -36,7 +36,8 @@ impl ServiceContext<'_> {
         let newest_version = undone.clone().map(|task| task.spec_version).max();
         let failed = undone.filter(|task| task.status.state.is_failure() && Some(task.spec_version) == newest_version);
         let cause = failed.max_by_key(|task| task.status.at);
-        let cause = cause.map(|task| format!(", after {} had failed: {}", task.slot_name(), task.status.error));
+        let cause =
+            cause.map(|task| format!(", after {} had failed: {}", self.view.task_name(task), task.status.error));
         Some(finding(
             Topic::Update,
             format!("The last update of {name} was rolled back {ago} ago{}.", cause.unwrap_or_default()),
@@ -56,7 +57,7 @@ impl ServiceContext<'_> {
         let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.error };
         let says = format!(
             "{} failed recently: {error} ({}, the last one {} ago). It runs again.",
-            last.slot_name(),
+            self.view.task_name(last),
             count(failed.len(), "known failure"),
             span(self.now.since(last.status.at))
         );
@@ -87,7 +88,7 @@ impl ServiceContext<'_> {
         let says = format!(
             "{} runs on {} with an empty or older copy of the volume {}: it ran on {before} before, and the data \
              stayed there.",
-            task.slot_name(),
+            self.view.task_name(task),
             hosts(self.view, std::slice::from_ref(task)),
             mount.source
         );

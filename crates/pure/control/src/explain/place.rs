@@ -34,10 +34,14 @@ impl ServiceContext<'_> {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::Pending) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
             if let Some((reason, advice)) = self.pinned_to_closed_nodes() {
-                out.push(finding(Topic::Placement, format!("{} {wait} for a node: {reason}.", names(&tasks)), advice));
+                out.push(finding(
+                    Topic::Placement,
+                    format!("{} {wait} for a node: {reason}.", names(self.view, &tasks)),
+                    advice,
+                ));
                 continue;
             }
-            let says = format!("{} {wait} for a node: {error}.", names(&tasks));
+            let says = format!("{} {wait} for a node: {error}.", names(self.view, &tasks));
             let advice = if tasks.iter().all(|task| self.is_tied_to_home(task)) {
                 "Only its volume's home can run it: make room there, or move the data with `skep volume move`."
                     .to_owned()
@@ -219,7 +223,7 @@ impl ServiceContext<'_> {
             } else if !wanted.is_empty() {
                 out.push(finding(
                     Topic::Node,
-                    format!("{node}, so the state of {} there is unknown.", names(&wanted)),
+                    format!("{node}, so the state of {} there is unknown.", names(self.view, &wanted)),
                     "",
                 ));
             }
@@ -227,7 +231,7 @@ impl ServiceContext<'_> {
             if !fenced.is_empty() {
                 let says = format!(
                     "{node}. The replacement of {} waits until it must have stopped there (label skep.stop-after).",
-                    names(&fenced)
+                    names(self.view, &fenced)
                 );
                 out.push(finding(Topic::Node, says, ""));
             }

@@ -25,7 +25,7 @@ impl ServiceContext<'_> {
             out.push(finding(Topic::Starting, says, advice));
         }
         for task in self.with(|task| task.is_live() && task.status.pod.is_some() && !self.view.is_lost(task)) {
-            let place = format!("{} on {}", task.slot_name(), hosts(self.view, std::slice::from_ref(&task)));
+            let place = format!("{} on {}", self.view.task_name(&task), hosts(self.view, std::slice::from_ref(&task)));
             let error = &task.status.error;
             if task.container_reports().next().is_none() && !error.is_empty() {
                 let advice = "Push or load the image, or correct its name. The task then starts by itself.";
@@ -52,7 +52,7 @@ impl ServiceContext<'_> {
             let all = count(failures.count as usize, "failure");
             let says = format!(
                 "In {}, {} ({all}, the last one {} ago). It runs again.",
-                task.slot_name(),
+                self.view.task_name(&task),
                 failures.last,
                 span(ago)
             );

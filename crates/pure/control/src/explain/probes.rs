@@ -88,14 +88,14 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
     }
     for (reason, tasks) in missed {
         let on = hosts(view, &tasks);
-        explanation.not_checked.push(format!("the ports and the image of {} on {on} ({reason})", names(&tasks)));
+        explanation.not_checked.push(format!("the ports and the image of {} on {on} ({reason})", names(view, &tasks)));
     }
     if probed.is_empty() {
         return;
     }
     let (sctp, targets): (Vec<_>, Vec<_>) =
         targets(view, service).into_iter().partition(|target| target.protocol == Protocol::Sctp);
-    explanation.findings.extend(targets.iter().flat_map(|target| unreachable(target, &probed)));
+    explanation.findings.extend(targets.iter().flat_map(|target| unreachable(view, target, &probed)));
     explanation.findings.extend(other_builds(view, service, &probed, answers.named.as_ref()));
     ways::judge(
         view,
@@ -148,7 +148,7 @@ fn port_text(port: u16, protocol: Protocol) -> String {
 }
 
 /// Reports the tasks that take no requests on the target, together where they listen alike.
-fn unreachable(target: &Target, probed: &[Probed<'_>]) -> Vec<Finding> {
+fn unreachable(view: &View, target: &Target, probed: &[Probed<'_>]) -> Vec<Finding> {
     let mut on_loopback = Vec::new();
     let mut by_open_ports = BTreeMap::<BTreeSet<(u16, Protocol)>, Vec<Arc<Task>>>::new();
     for (task, container) in probed {
@@ -175,7 +175,7 @@ fn unreachable(target: &Target, probed: &[Probed<'_>]) -> Vec<Finding> {
     if !on_loopback.is_empty() {
         let says = format!(
             "Port {port} in {} is open on localhost (127.0.0.1) only, so {way} does not reach it.",
-            names(&on_loopback)
+            names(view, &on_loopback)
         );
         findings.push(finding(Topic::Route, says, "Make the program listen on 0.0.0.0."));
     }
@@ -187,7 +187,7 @@ fn unreachable(target: &Target, probed: &[Probed<'_>]) -> Vec<Finding> {
             false => (shortened(open), "Change the target port, or the port on which the program listens."),
         };
         let says =
-            format!("Nothing listens on {port} in {}, where {way} leads; {subject} on {instead}.", names(&tasks));
+            format!("Nothing listens on {port} in {}, where {way} leads; {subject} on {instead}.", names(view, &tasks));
         findings.push(finding(Topic::Route, says, advice));
     }
     findings

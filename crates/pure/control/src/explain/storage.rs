@@ -18,7 +18,7 @@ use crate::only_writer::{OnlyWriter, own_storage, starts_first};
 impl ServiceContext<'_> {
     /// Says why these wanted tasks stay on a node that is down.
     pub(super) fn left_alone(&self, node: &Node, tasks: &[Arc<Task>]) -> Finding {
-        let (host, names) = (hostname(node), names(tasks));
+        let (host, names) = (hostname(node), names(self.view, tasks));
         let down_for = self.now.since(node.status.since);
         let delayed = tasks.iter().filter(|task| may_move(self.view, self.service, task));
         let writer =
@@ -83,7 +83,7 @@ impl ServiceContext<'_> {
                 "Each host has its own {}, unless it was created with a plugin or on a server. If its host is away, \
                  {} starts on another one, with an empty or older volume.",
                 described(&local),
-                names(&movable)
+                names(self.view, &movable)
             );
             let advice = format!(
                 "Keep it with its data: `docker service update --constraint-add node.hostname=={host} {name}`. For a \
@@ -113,7 +113,7 @@ impl ServiceContext<'_> {
 
     /// The risk of a task that writes to shared storage and may be replaced on another host.
     fn two_writers(&self, task: &Task, shared: &[Storage]) -> Finding {
-        let slot = task.slot_name();
+        let slot = self.view.task_name(task);
         let can_tell = task.node_id.as_ref().is_some_and(|node| can_tell_isolation(self.view, node));
         let outage = match OnlyWriter::of(self.view, self.service, task) {
             None => "If its host is away, it is replaced at once, and may still run there".to_owned(),

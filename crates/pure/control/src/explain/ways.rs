@@ -63,11 +63,14 @@ pub(super) fn judge(view: &View, service: &Service, tasks: &[Arc<Task>], reach: 
         explanation.checked.push(format!("the network from {from} to {}", count(tried, "running task")));
     }
     if !untried.is_empty() {
-        explanation.not_checked.push(format!("the network from {from} to {}", names(&untried)));
+        explanation.not_checked.push(format!("the network from {from} to {}", names(view, &untried)));
     }
     if !silent.is_empty() {
-        let says =
-            format!("Requests that arrive on {from} do not reach {} on {}.", names(&silent), hosts(view, &silent));
+        let says = format!(
+            "Requests that arrive on {from} do not reach {} on {}.",
+            names(view, &silent),
+            hosts(view, &silent)
+        );
         explanation.findings.push(finding(Topic::Route, says, advice(view, &silent)));
     }
     if let Some(hosts) = behind_nat(view, tasks).filter(|_| entrances.is_empty()) {

@@ -26,8 +26,8 @@ pub(super) fn list(words: &[String]) -> String {
 const NAMED: usize = 4;
 
 /// `web.1 and web.2`, or `web.1, web.2, web.3 and 17 more`.
-pub(super) fn names(tasks: &[Arc<Task>]) -> String {
-    let all: Vec<String> = tasks.iter().map(|t| t.slot_name()).collect::<BTreeSet<_>>().into_iter().collect();
+pub(super) fn names(view: &View, tasks: &[Arc<Task>]) -> String {
+    let all: Vec<String> = tasks.iter().map(|t| view.task_name(t)).collect::<BTreeSet<_>>().into_iter().collect();
     shortened(all)
 }
 

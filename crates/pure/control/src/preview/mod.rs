@@ -48,6 +48,13 @@ pub fn preview(
         import.node = home.map(|node| node.id.to_string()).unwrap_or_default();
     }
     plan.others = other_objects(before, after, wanted);
+    let is_kept = |service: &ServicePlan| service.action == PlannedAction::Keep && service.stops.is_empty();
+    let follows_failure = before.get::<Stack>(stack).is_some_and(|stored| {
+        stored.status.ended.get(&stored.spec.wanted).is_some_and(|ended| ended.outcome.failure().is_some())
+    });
+    if follows_failure && plan.services.iter().all(is_kept) {
+        plan.others.push(format!("The stack no longer shows the failure of revision {}.", wanted_in(before)));
+    }
     plan
 }
 

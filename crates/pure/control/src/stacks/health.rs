@@ -206,6 +206,16 @@ impl Watch {
         if Gap::of(view, service) == Some(Gap::NoNode) {
             return fail(None, format!("{late}: no ready, active node fits it"));
         }
+        // With `failure_action: continue`, a slot can fail until the deadline. Its next task has nothing to tell.
+        let is_well = |task: &&Task| view.is_up(task) || has_ended_well(service, task);
+        let unserved = slots.values().filter(|tasks| !tasks.iter().any(is_well)).flatten().copied();
+        let failed = unserved.filter(|task| has_failed(service, task) && task.meta.updated_at >= self.since);
+        let hangs = |task: &Task| now.since(task.meta.created_at) > patience(&service.spec) / 2;
+        let has_other_cause = unready().is_some_and(|task| hangs(task) || !task.status.error.is_empty());
+        if let Some(task) = failed.max_by_key(|task| task.meta.updated_at).filter(|_| !has_other_cause) {
+            let late = why_it_is_late(missed.since(self.since), None);
+            return fail(Some(task), format!("{late}: a task {}", how_it_ended(task)));
+        }
         fail(unready(), late)
     }
 

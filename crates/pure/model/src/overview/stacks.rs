@@ -110,6 +110,8 @@ pub struct StackMember {
     pub configs: Vec<String>,
     /// Hostnames of the nodes on which its tasks run.
     pub nodes: Vec<String>,
+    /// Ids of its tasks that had not ended when their node went down or was removed.
+    pub lost_tasks: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::View;
 
 use crate::rows::hostname;
-use crate::services::{is_down, task_name};
+use crate::services::is_down;
 use crate::volumes;
 
 /// A task or a move that has failed this often in a row counts as stuck.
@@ -76,7 +76,7 @@ fn of_slot(view: &View, node: &Node, tasks: &[&Task], is_followed: bool) -> Opti
         (Some(_), Some(last)) => (format!("fails elsewhere: {}", last.status.error), failed.len() >= MAX_FAILURES),
         (Some(target), None) => (format!("is starting on {}", hostname(view, target)), false),
     };
-    let name = format!("task {}", task_name(view, task));
+    let name = format!("task {}", view.task_name(task));
     Some(Remainder { name, state, is_stuck, service: Some(task.service_id.clone()), ..Remainder::default() })
 }
 
@@ -87,7 +87,7 @@ fn given_up(view: &View, node: &Node, tasks: &[&Task]) -> Option<Remainder> {
     let last = tasks.first().filter(|task| has_failed(task) && task.job_iteration.is_none())?;
     let replaced = tasks.iter().find(|task| !has_failed(task))?;
     (is_on(replaced, node) && !is_on(last, node)).then(|| Remainder {
-        name: format!("task {}", task_name(view, last)),
+        name: format!("task {}", view.task_name(last)),
         state: format!("failed elsewhere, and is not restarted: {}", last.status.error),
         is_stuck: true,
         service: Some(last.service_id.clone()),

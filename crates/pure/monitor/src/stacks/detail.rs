@@ -59,13 +59,17 @@ struct Parts<'a> {
 
 impl Parts<'_> {
     fn running(&self, service: &Service, row: ServiceRow) -> StackMember {
-        let tasks = self.view.tasks_of_service(&service.id).filter(|task| task.is_live());
-        let nodes = BTreeSet::from_iter(tasks.filter_map(|task| Some(hostname(self.view, task.node_id.as_ref()?))));
+        let view = self.view;
+        let tasks = || view.tasks_of_service(&service.id);
+        let live = tasks().filter(|task| task.is_live());
+        let nodes = BTreeSet::from_iter(live.filter_map(|task| Some(hostname(view, task.node_id.as_ref()?))));
+        let lost = tasks().filter(|task| view.is_lost(task) && !task.status.state.is_terminal());
         StackMember {
             id: service.id.to_string(),
             routes: self.routes(&service.spec.name),
             ports: ports(self.view, service),
             nodes: Vec::from_iter(nodes),
+            lost_tasks: lost.map(|task| task.id.to_string()).collect(),
             ..self.declared(&service.spec, row)
         }
     }

@@ -18,7 +18,7 @@ use skep_store::View;
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
-use crate::services::{last_failure, service_row, task_name};
+use crate::services::{last_failure, service_row};
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -216,8 +216,8 @@ pub fn failure(
     let witness = [view, earlier].into_iter().find(has_failed_spec);
     let task = failure.task.as_ref().and_then(|id| view.task(id).or_else(|| earlier.task(id)));
     let task = task.map(|task| match &task.node_id {
-        Some(node) => format!("{}@{}", task_name(view, task), hostname(view, node)),
-        None => task_name(view, task),
+        Some(node) => format!("{}@{}", view.task_name(task), hostname(view, node)),
+        None => view.task_name(task),
     });
     let found = witness.into_iter().flat_map(|view| findings(view, &failure.service, now));
     let report = FailureReport {

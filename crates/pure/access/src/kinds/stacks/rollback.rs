@@ -69,6 +69,10 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
     for name in base.services.keys().filter(|name| base.is_migration(name)).filter(has_run) {
         warnings.push(format!("a rollback runs no migration, so the changes that {name} has made to the data stay"));
     }
+    for name in target.content.services.keys().filter(|name| !content.services.contains_key(*name)) {
+        warnings
+            .push(format!("a rollback runs no job, so it leaves out {name}; deploy a file with that job to run it"));
+    }
     let draft = Draft {
         origin: Origin::Rollback { to: target.number },
         author: &wish.author,
