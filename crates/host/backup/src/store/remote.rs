@@ -80,7 +80,7 @@ impl Remote {
         }
     }
 
-    /// A server that has restarted may lack files that it had not synced, or the whole disk. An index must not name them.
+    /// A server that has restarted may lack files that it had not synced, or its disk. No index may name them.
     fn connect_and_check(&self) -> Result<Arc<dyn Store>> {
         let store = (self.connect)()?;
         let count = if self.has_broken.load(Ordering::Relaxed) { CHECKED_FILES } else { 1 };
