@@ -128,7 +128,7 @@ impl Connection {
     /// firewall do not.
     #[boxed]
     pub async fn is_port_open(&self, limit: Duration) -> bool {
-        matches!(tokio::time::timeout(limit, self.network.connect(&self.address)).await, Ok(Ok(_)))
+        matches!(within_running_time(limit, self.network.connect(&self.address)).await, Some(Ok(_)))
     }
 
     pub fn ca(&self) -> CaClient<Channel> {
@@ -206,4 +206,35 @@ fn root_cause(status: &Status) -> String {
 /// Error text of Go's gRPC for a manager that cannot be dialled; tools match it.
 fn unreachable_text(address: &str, cause: &str) -> String {
     format!("connection error: desc = \"transport: Error while dialing: dial tcp {address}: {cause}\"")
+}
+
+/// Like a time-out, but a stall of this process uses up only a part of the limit, and so is not blamed on the peer.
+async fn within_running_time<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    const PARTS: u32 = 20;
+    let mut work = std::pin::pin!(work);
+    for _ in 0..PARTS {
+        if let Ok(result) = tokio::time::timeout(limit / PARTS, &mut work).await {
+            return Some(result);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stall_of_this_process_is_no_time_out() {
+        let limit = Duration::from_millis(20);
+        let stalled = async {
+            tokio::task::yield_now().await;
+            std::thread::sleep(2 * limit);
+            for _ in 0..3 {
+                tokio::task::yield_now().await;
+            }
+        };
+        assert_eq!(within_running_time(limit, stalled).await, Some(()));
+        assert_eq!(within_running_time(limit, std::future::pending::<()>()).await, None);
+    }
 }
