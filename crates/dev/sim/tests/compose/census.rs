@@ -356,6 +356,11 @@ fn a_global_job_is_named_while_it_runs_and_is_not_repeated_for_a_dead_node() {
     befall(&mut swarm, &[Fate::Dies]);
     let explained = explain_tasks(swarm.view(), &the_service(&swarm), swarm.now);
     assert!(explained.as_asked && explained.summary.contains("in progress on 0"), "{explained:?}");
+    let jobs = skep_kube::list(swarm.view(), by_plural("jobs").unwrap(), Scope { namespace: None, name: None });
+    assert_eq!(
+        (&jobs[0]["spec"]["completions"], &jobs[0]["status"]["conditions"][1]["type"]),
+        (&json!(1), &json!("Complete"))
+    );
     assert!(swarm.plan(compose).services.iter().all(|plan| plan.starts.is_empty()));
 }
 
@@ -420,4 +425,18 @@ fn a_rollback_names_the_failed_job_that_it_leaves_out() {
     swarm.rest();
     let rollback = Intent::RollBackStack(StackRollback { stack: STACK.into(), ..StackRollback::default() });
     assert!(swarm.write(&rollback, false).warnings.concat().contains("leaves out shop_job"));
+}
+
+#[test]
+fn a_global_migration_is_not_missed_on_a_node_that_was_away_during_its_deploy() {
+    let web = json!({"image": "app", "depends_on": {"job": {"condition": "service_completed_successfully"}}});
+    let mut swarm = Swarm::new(2);
+    befall(&mut swarm, &[Fate::IsPaused]);
+    swarm.deploy(
+        &json!({"services": {"job": {"image": "app", "deploy": {"mode": "global-job"}}, "web": web}}).to_string(),
+    );
+    befall(&mut swarm, &[Fate::Returns]);
+    let (view, job) = (swarm.view(), swarm.view().service_named("shop_job").unwrap());
+    assert_eq!(Census::of(view, job), Census { running: 0, desired: 0, completed: 1, exited: 0, missing: 0 });
+    assert!(explain_tasks(view, job, swarm.now).as_asked && is_healthy(view, job));
 }

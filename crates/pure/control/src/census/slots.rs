@@ -11,6 +11,7 @@ use skep_model::task::TaskState;
 use skep_store::View;
 
 use crate::fit::fits_service;
+use crate::stacks::is_barred_migration;
 
 /// What a node is to a global service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub(crate) enum NodeSlot {
     Open,
     /// It keeps the task that it has, and gets no new one: it is paused, or has not reported to this leader yet.
     Frozen,
-    /// It is down or drained, or has joined after the job began.
+    /// It is down or drained, has joined after the job began, or was away while a migration ran.
     Closed,
     /// It does not meet the service's constraints, or lacks a device or the address of a published port.
     Unfit,
@@ -30,6 +31,8 @@ pub(crate) struct NodeSlots<'a> {
     fits: Box<dyn Fn(&Node) -> bool>,
     /// The nodes that have a task already.
     placed: BTreeSet<&'a NodeId>,
+    /// If it is a migration whose deploy is over: the nodes that had a task of it. No other one gets any.
+    migrated: Option<BTreeSet<&'a NodeId>>,
 }
 
 impl<'a> NodeSlots<'a> {
@@ -37,7 +40,10 @@ impl<'a> NodeSlots<'a> {
         let tasks = view.tasks_of_service(&service.id);
         let placed = tasks.filter(|task| task.is_live() && task.status.state >= TaskState::Assigned);
         let placed = placed.filter_map(|task| task.node_id.as_ref()).collect();
-        Self { service, fits: Box::new(fits_service(&service.spec)), placed }
+        let run = || view.tasks_of_service(&service.id).filter(|task| service.is_current(task));
+        let is_over = is_barred_migration(view, service) && run().any(|task| task.status.state == TaskState::Complete);
+        let migrated = is_over.then(|| run().filter_map(|task| task.node_id.as_ref()).collect());
+        Self { service, fits: Box::new(fits_service(&service.spec)), placed, migrated }
     }
 
     pub(crate) fn on(&self, node: &Arc<Node>) -> NodeSlot {
@@ -45,9 +51,10 @@ impl<'a> NodeSlots<'a> {
         let is_tolerated =
             self.service.spec.task.tolerates(node, TaintEffect::NoSchedule) || self.placed.contains(&node.id);
         let is_too_young = self.service.job_status.is_some_and(|job| node.meta.created_at >= job.last_execution);
+        let was_away = self.migrated.as_ref().is_some_and(|nodes| !nodes.contains(&node.id));
         if !is_tolerated || !(self.fits)(node) {
             NodeSlot::Unfit
-        } else if is_too_young || !may_keep(Some(node)) {
+        } else if is_too_young || was_away || !may_keep(Some(node)) {
             NodeSlot::Closed
         } else if takes_new_tasks(node) {
             NodeSlot::Open

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use skep_access::{Intent, RegistryAuthFrom};
+use skep_control::census::desired_nodes;
 use skep_kubeapi::{Status, catalog, defaults};
 use skep_model::ServiceId;
 use skep_model::automation::cron::{Cron, Overlap};
@@ -94,7 +95,11 @@ fn spec(view: &View, service: &Service, plural: &str) -> Value {
         }
         Mode::GlobalJob => {
             let tasks = view.tasks_of_service(&service.id).filter(|task| task.job_iteration == service.job_iteration());
-            let nodes = BTreeSet::from_iter(tasks.map(|task| &task.node_id)).len();
+            let mut nodes = desired_nodes(view, service);
+            nodes.extend(
+                tasks.filter(|task| task.status.state.ended_by_itself()).filter_map(|task| task.node_id.as_ref()),
+            );
+            let nodes = nodes.len();
             json!({"parallelism": nodes, "completions": nodes})
         }
     };

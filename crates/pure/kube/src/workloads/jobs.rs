@@ -147,7 +147,9 @@ fn status_of_dockers(tally: &PodCounts<'_>, object: &Value) -> Value {
         || tally.view.tasks_of_service(&tally.service.id).filter(|task| task.job_iteration == Some(run.iteration));
     let count = |state: TaskState| tasks().filter(|task| task.status.state == state).count() as u64;
     let (succeeded, failed) = (count(TaskState::Complete), count(TaskState::Failed) + count(TaskState::Rejected));
-    let is_open = tasks().any(|task| task.is_wanted() && task.status.state != TaskState::Complete);
+    // A global job has no slot on a lost node.
+    let mut awaited = tasks().filter(|task| task.slot.is_some() || !tally.view.is_lost(task));
+    let is_open = awaited.any(|task| task.is_wanted() && task.status.state != TaskState::Complete);
     let outcome = match object["spec"]["completions"].as_u64() {
         _ if is_open => None,
         Some(completions) if succeeded >= completions => Some(JobOutcome::Complete),
