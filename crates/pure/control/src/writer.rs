@@ -11,6 +11,8 @@ use std::time::Duration;
 use skep_model::assignment::TaskReport;
 use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
+use skep_model::task::TaskState;
+use skep_model::task_end::LOST_WITH_HOST;
 use skep_model::volume::HostVolumes;
 use skep_model::{MAX_CHANGES_PER_BATCH, NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, Format, View};
@@ -256,6 +258,7 @@ impl<T> Writer<T> {
             let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
             containers.for_each(|container| container.anonymous_volumes.clear());
         }
+        reports.iter_mut().for_each(|report| excuse_if_given_up(view, report));
         drop_repeated(view, &mut reports);
         let parts = reports.chunks(MAX_CHANGES_PER_BATCH).map(|part| Change::SetTaskStatus(part.to_vec()));
         self.queue.extend(split(parts.collect(), ctx.now, self.term).into_iter().map(|batch| (Kind::Reports, batch)));
@@ -285,6 +288,18 @@ impl<T> Writer<T> {
             written.done = std::mem::take(&mut self.waiting);
         }
         written
+    }
+}
+
+/// A host that boots reports its old tasks as failed, before it learns that the leader has given them up. They count as
+/// shut down, as if it had known. Otherwise a host's return would look like a crash loop, and roll a good deploy back.
+fn excuse_if_given_up(view: &View, TaskReport { task_id, status }: &mut TaskReport) {
+    let ended_with_host = status.state == TaskState::Failed
+        && status.container.as_ref().is_some_and(|container| container.exit_code == LOST_WITH_HOST);
+    if ended_with_host && view.task(task_id).is_some_and(|task| !task.is_wanted() && !task.status.state.is_failure()) {
+        status.state = TaskState::Shutdown;
+        status.message = "shutdown".to_owned();
+        status.error.clear();
     }
 }
 

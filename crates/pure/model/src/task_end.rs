@@ -4,6 +4,9 @@ use crate::proxy::HTTP_LABEL;
 use crate::service::{Service, ServiceSpec};
 use crate::task::{RestartCondition, Task, TaskState};
 
+/// Exit code of a container that ended with its host, as the engine reports it.
+pub const LOST_WITH_HOST: i64 = 255;
+
 /// Whether the task has exited with 0, and its service is not meant to run for ever.
 pub fn has_ended_well(service: &Service, task: &Task) -> bool {
     task.status.state == TaskState::Complete && (service.spec.mode.is_job() || !is_server(&service.spec))

@@ -135,9 +135,18 @@ fn the_history_outlasts_the_last_service_and_ends_with_docker_stack_rm() {
 }
 
 #[test]
-fn the_list_of_tasks_calls_those_of_a_dead_node_lost() {
+fn the_tasks_of_a_dead_node_are_lost_and_its_return_is_no_failure() {
     let Some(shell) = swarm(1, 1) else { return };
-    Project::new(&shell, "shop", "services: { web: { image: skep/whoami, deploy: { replicas: 2 } } }").deploy(0);
+    let project = Project::new(&shell, "shop", "services: { web: { image: skep/whoami, deploy: { replicas: 4 } } }");
+    project.deploy(0);
+    // The host boots with the tasks that it has saved.
+    let saved = shell.lab.data_root(2).join("swarm/worker/assignments");
+    shell.soon(&format!("grep -q shop_web {} && echo saved", saved.display()), "saved");
     shell.lab.lab(&["kill", "node2"]).ok();
-    shell.soon("skep stack ps shop --format '{{.Node}} {{.State}}'", "node2 lost");
+    let list = "skep stack ps --all shop --format '{{.Node}} {{.State}}'";
+    shell.soon(list, "node2 lost");
+    shell.soon(&format!("{list} | grep -c 'node1 running'"), "4");
+    shell.lab.lab(&["start", "node2"]).ok();
+    shell.soon(&format!("{list} | grep -c 'node2 shutdown'"), "2");
+    project.deploy(0);
 }

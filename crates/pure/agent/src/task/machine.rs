@@ -7,6 +7,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::service::PortConfig;
 use skep_model::task::{ContainerStatus, Task, TaskState, TaskStatus};
+use skep_model::task_end::LOST_WITH_HOST;
 use skep_model::task_error::UNHEALTHY;
 
 use super::{
@@ -14,9 +15,6 @@ use super::{
     TaskEvent, earlier,
 };
 use crate::pod::PodMachine;
-
-/// Exit code of a container that ended with its host, as the engine reports it.
-const LOST_WITH_HOST: i64 = 255;
 
 /// State of the container, as far as this machine knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
