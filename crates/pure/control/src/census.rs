@@ -7,6 +7,7 @@
 
 mod attempt;
 mod gap;
+mod migrations;
 mod rollbacks;
 mod slots;
 
@@ -20,6 +21,7 @@ use skep_store::{SlotKey, View};
 
 pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
 pub use self::gap::Gap;
+pub(crate) use self::migrations::{is_barred_migration, is_migration};
 pub use self::rollbacks::{is_rolled_back_job, standing_rollback};
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 

@@ -10,8 +10,8 @@ use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_store::View;
 
+use super::is_barred_migration;
 use crate::fit::fits_service;
-use crate::stacks::is_barred_migration;
 
 /// What a node is to a global service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,8 +11,7 @@ use skep_store::{Change, SlotKey};
 
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
-use crate::census::{NodeSlot, is_rolled_back_job};
-use crate::stacks::{is_barred_migration, is_migration};
+use crate::census::{NodeSlot, is_barred_migration, is_migration, is_rolled_back_job};
 
 impl ServiceReconciler<'_> {
     /// Removes tasks of earlier runs that have not ended.

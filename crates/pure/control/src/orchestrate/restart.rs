@@ -11,9 +11,8 @@ use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over};
-use crate::census::{is_rolled_back_job, may_keep};
+use crate::census::{is_migration, is_rolled_back_job, may_keep};
 use crate::plan::Plan;
-use crate::stacks::is_migration;
 use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).

@@ -8,6 +8,8 @@ use skep_model::stack::{Content, Origin, Phase, Stack};
 use skep_model::task::Task;
 use skep_store::View;
 
+use crate::census::is_migration;
+
 fn stack_of(service: &Service) -> Option<&str> {
     service.spec.labels.get(STACK_LABEL).map(String::as_str)
 }
@@ -35,20 +37,6 @@ pub(crate) fn is_going_back(view: &View, service: &Service) -> bool {
         let origin = view.revision(stack.name, rollout.revision).map(|revision| &revision.origin);
         matches!(rollout.phase, Phase::TakingBack { .. }) || matches!(origin, Some(Origin::Rollback { .. }))
     })
-}
-
-/// Whether the service is a job that others wait for. Its task is never replaced, because it may have run.
-pub(crate) fn is_migration(view: &View, service: &Service) -> bool {
-    let Some(stack) = stack_of(service).filter(|_| service.spec.mode.is_job()) else { return false };
-    let name = &service.spec.name;
-    let has_spec = |content: &Content| content.services.get(name).is_some_and(|entry| entry.spec == service.spec);
-    view.revisions(stack).iter().any(|revision| has_spec(&revision.content) && revision.content.is_migration(name))
-}
-
-/// Whether the service is a migration that must not begin, because its deploy has failed, has ended or is not due.
-pub(crate) fn is_barred_migration(view: &View, service: &Service) -> bool {
-    let rollout = stack_of(service).and_then(|stack| view.get::<Stack>(stack)?.status.rollout.as_ref());
-    !rollout.is_some_and(|rollout| rollout.phase == Phase::Applying) && is_migration(view, service)
 }
 
 pub(super) fn has_running_migration(view: &View, stack: &str) -> bool {

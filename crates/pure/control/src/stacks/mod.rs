@@ -31,9 +31,7 @@ use skep_store::View;
 pub use self::health::is_healthy;
 use self::images::Readiness;
 pub use self::images::{ImageOrders, kept_images};
-pub(crate) use self::lookup::{
-    in_order, is_barred_migration, is_deployed, is_going_back, is_migration, is_rolling_out, service_of,
-};
+pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
