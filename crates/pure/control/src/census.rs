@@ -19,6 +19,7 @@ use skep_model::task::{Task, TaskState};
 pub(crate) use skep_model::task_end::{has_ended_well, has_failed};
 use skep_store::{SlotKey, View};
 
+pub use self::attempt::has_ended_with_host;
 pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
 pub use self::gap::Gap;
 pub(crate) use self::migrations::{is_barred_migration, is_migration};

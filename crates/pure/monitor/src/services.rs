@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_control::census::Census;
+use skep_control::census::{Census, has_ended_with_host};
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
@@ -173,7 +173,7 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
     let keeps_restarting = |failures: &Failures| failures.count >= 2 && now.since(failures.last_at) < RECENT;
     has_given_up
         || tasks().any(|task| task.is_live() && task.failures_in_place().is_some_and(keeps_restarting))
-        || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
+        || failed().filter(|it| now.since(it.status.at) < RECENT && !has_ended_with_host(view, it)).count() >= 2
         || tasks().any(|it| it.is_live() && !it.status.error.is_empty() && !awaits_move(view, service, it))
         || tasks().any(|task| task.slot.is_some() && is_away(view, task))
         || service

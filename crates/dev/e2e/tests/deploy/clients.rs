@@ -150,3 +150,21 @@ fn the_tasks_of_a_dead_node_are_lost_and_its_return_is_no_failure() {
     shell.soon(&format!("{list} | grep -c 'node2 shutdown'"), "2");
     project.deploy(0);
 }
+
+#[test]
+fn two_reboots_are_no_crash_loop() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let placement = "deploy: { placement: { constraints: [node.role==worker] } }";
+    let compose =
+        format!("services: {{ db: {{ image: skep/whoami, restart: always, volumes: ['data:/data'], {placement} }} }}");
+    let project = Project::new(&shell, "shop", &format!("{compose}\nvolumes: {{ data: }}"));
+    project.deploy(0);
+    for states in ["running failed", "running failed failed"] {
+        shell.lab.lab(&["kill", "node2"]).ok();
+        shell.lab.await_node(1, 2, "Down");
+        shell.lab.lab(&["start", "node2"]).ok();
+        shell.soon("skep stack ps --all shop --format '{{.State}}' | xargs", states);
+    }
+    project.deploy(0);
+    shell.sh("skep service explain shop_db").ok();
+}

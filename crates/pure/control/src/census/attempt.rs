@@ -5,7 +5,9 @@ use std::time::Duration;
 use skep_model::pod_status::Failures;
 use skep_model::service::{DEFAULT_UPDATE_MONITOR, ServiceSpec};
 use skep_model::task::Task;
+use skep_model::task_end::LOST_WITH_HOST;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_store::View;
 
 /// The state of a task that has to prove itself: a canary, or the new task of an update or a move.
 #[derive(Clone, Copy, Debug)]
@@ -49,4 +51,12 @@ pub(crate) fn monitor(spec: &ServiceSpec) -> Duration {
 /// Whether the task has ended by itself before it had run for the time `monitor`.
 pub(crate) fn has_ended_early(task: &Task, monitor: Duration) -> bool {
     task.status.state.ended_by_itself() && task.ran_since.is_none_or(|since| task.status.at.since(since) <= monitor)
+}
+
+/// Whether the task has ended in a reboot, which is no sign of a crash loop. A program can exit with the same code, so
+/// only a task from before its node's last change of state counts.
+pub fn has_ended_with_host(view: &View, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| view.node(id));
+    task.status.container.as_ref().is_some_and(|container| container.exit_code == LOST_WITH_HOST)
+        && node.is_some_and(|node| task.meta.created_at < node.status.since)
 }

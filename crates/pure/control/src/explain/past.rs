@@ -13,7 +13,7 @@ use skep_model::volume::mounts::is_node_scoped;
 use super::advice::EXIT_0;
 use super::words::{count, hosts, span};
 use super::{ServiceContext, finding};
-use crate::census::{has_failed, standing_rollback};
+use crate::census::{has_ended_with_host, has_failed, standing_rollback};
 use crate::only_writer::own_storage;
 
 /// Time for which repeated failures, or one for lack of memory, make a running service unwell.
@@ -61,7 +61,8 @@ impl ServiceContext<'_> {
             count(failed.len(), "known failure"),
             span(self.now.since(last.status.at))
         );
-        let recent = failed.iter().filter(|task| self.now.since(task.status.at) < RECENT).count();
+        let crashes = failed.iter().filter(|task| !has_ended_with_host(self.view, task));
+        let recent = crashes.filter(|task| self.now.since(task.status.at) < RECENT).count();
         if recent >= 2 || (recent == 1 && error.contains(OOM_KILLED)) {
             explanation.findings.push(finding(Topic::Failing, says, self.failure_advice(Topic::Failing, error)));
         } else {
