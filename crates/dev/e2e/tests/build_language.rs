@@ -177,7 +177,7 @@ fn the_classic_builder_keeps_the_rules_that_buildkit_dropped() {
 }
 
 #[test]
-fn buildkit_clients_get_its_environment_and_its_checks() {
+fn buildkit_clients_get_its_environment() {
     let lab = Lab::host(&[]);
     let Some(context) = Context::buildkit(&lab) else { return };
     let file = "# check=error=true\nFROM busybox\nEXPOSE $PORT 82/\nWORKDIR /a/\n\
@@ -185,7 +185,12 @@ fn buildkit_clients_get_its_environment_and_its_checks() {
     context.build(file, "").ok();
     assert_eq!(context.run("cat /conf"), "listen 80");
     assert_eq!(context.inspect("{{.Config.WorkingDir}} {{.Config.ExposedPorts}}"), "/a/ map[82/tcp:{}]");
+}
 
+#[test]
+fn unused_stages_and_blank_images_are_found_by_buildx_check() {
+    let lab = Lab::host(&[]);
+    let Some(context) = Context::buildkit(&lab) else { return };
     let said = context.build("FROM busybox AS unused\nENV a=$b\nFROM busybox", "--check");
     assert!(said.code != 0 && said.stdout.contains("UndefinedVar"), "{}", said.stdout);
     let said = context.build("ARG BUILD_FROM\nFROM $BUILD_FROM", "--check").stdout;

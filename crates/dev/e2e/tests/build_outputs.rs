@@ -142,11 +142,9 @@ fn results_go_to_directories_archives_and_registries() {
 }
 
 #[test]
-fn checks_warn_and_questions_are_answered() {
+fn warnings_and_answers_come_by_buildx_check() {
     let lab = Lab::host(&[]);
-    let Some(context) =
-        Context::buildkit(&lab).filter(|context| context.docker("build --help").ok().contains("--check"))
-    else {
+    let Some(context) = Context::buildkit(&lab) else {
         return;
     };
     // conformance: works | docker build --check, --call=outline, --call=targets
