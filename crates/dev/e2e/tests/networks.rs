@@ -113,9 +113,10 @@ fn linked_containers_have_aliases_and_on_the_default_bridge_variables() {
     lab.docker(1, "start web").fails("Cannot link to a non running container: /db AS /web/data-base");
     lab.docker(1, "create --link nobody busybox")
         .fails("could not get container for nobody: No such container: nobody");
-    // The CLI 20.10 refuses this by itself.
-    let refusal = if lab.speaks(42) { "host type networking can't be used with links" } else { "links are only" };
-    lab.docker(1, "create --network host --link db busybox").fails(refusal);
+    let refusal = lab.docker(1, "create --network host --link db busybox").fails("links");
+    // Debian's CLIs, 20.10 and 26.1, refuse this by themselves.
+    let texts = ["host type networking can't be used with links", "links are only"];
+    assert!(texts.iter().any(|text| refusal.contains(text)), "{refusal}");
 
     lab.docker(1, "network create front").ok();
     lab.docker(1, "run -d --name files --network front busybox httpd -f -h /etc").ok();

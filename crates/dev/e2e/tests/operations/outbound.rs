@@ -44,7 +44,8 @@ fn registries_buckets_git_alerts_and_acme_trust_the_setting_trusted_ca() {
     shell
         .sh(&format!("{request} -subj /CN=server -keyout both.pem {signed} >certificate; cat certificate >>both.pem"))
         .ok();
-    shell.serve_haproxy(1, "server", &["bind :8443 ssl crt ../both.pem", "http-request deny"]);
+    // With HTTP/2, the log would have whole URLs in place of paths.
+    shell.serve_haproxy(1, "server", &["bind :8443 ssl crt ../both.pem alpn http/1.1", "http-request deny"]);
     let callers = callers(&format!("{}:8443", shell.lab.address(1)));
     let pull = &callers[0].0;
     shell.sh(pull).fails("certificate signed by unknown authority");
