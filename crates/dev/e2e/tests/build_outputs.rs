@@ -132,6 +132,8 @@ fn results_go_to_directories_archives_and_registries() {
     // conformance: differs | docker build with several --platform, --provenance, --annotation | registries and archives get all; the image store keeps one platform's image
     context.write("Dockerfile", "FROM --platform=$BUILDPLATFORM busybox\nARG TARGETARCH\nRUN echo $TARGETARCH >/arch\nFROM scratch\nCOPY --from=0 /arch /");
     context.docker("build --platform linux/s390x,linux/riscv64 --provenance=true --annotation index:a=b --push -t localhost:5000/many .").ok();
+    // buildx 0.13 does this by itself.
+    context.docker("push localhost:5000/many").ok();
     let index = context.shell(&format!(
         "curl -su bee:honey -H 'Accept: application/vnd.oci.image.index.v1+json' {}:5000/v2/many/manifests/latest",
         lab.address(1)

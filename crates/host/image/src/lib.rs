@@ -28,6 +28,7 @@ mod id;
 mod peers;
 mod platform;
 mod progress;
+mod pushed_indexes;
 mod types;
 
 mod state;

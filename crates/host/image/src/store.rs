@@ -22,6 +22,7 @@ use super::registry::{Registries, RegistryConfig};
 use super::state::{Image, Kept, Lookup, Saved, State, VERSION, tag_key};
 use super::{ImageError, Result};
 use crate::boxed;
+use crate::pushed_indexes::PushedIndexes;
 
 #[derive(Clone)]
 pub struct ImageStoreConfig {
@@ -74,6 +75,7 @@ pub(super) struct Inner {
     /// True if the state on disk is outdated.
     unsaved: AtomicBool,
     pub(super) registries: Registries,
+    pub(super) pushed_indexes: PushedIndexes,
     pub(super) builtin: Mutex<Option<Builtin>>,
     pub(super) peers: OnceLock<Arc<dyn Peers>>,
     pub(super) cleaner: OnceLock<Arc<dyn Cleaner>>,
@@ -109,6 +111,7 @@ impl ImageStore {
                 writing: AsyncMutex::default(),
                 unsaved: AtomicBool::new(false),
                 registries,
+                pushed_indexes: PushedIndexes::default(),
                 builtin: Mutex::default(),
                 peers: OnceLock::new(),
                 cleaner: OnceLock::new(),

@@ -70,6 +70,7 @@ impl ImageStore {
             let tag = name.tag.as_deref().filter(|_| descriptor == artifact.top());
             push_manifest(&session, tag.unwrap_or(descriptor.digest.as_str()), &descriptor.media_type, bytes).await?;
         }
+        self.inner.pushed_indexes.record(name, &artifact.manifests, &artifact.images);
         self.change(|state| {
             if let Some(stored) = artifact.images.iter().find(|image| state.image(&image.config.digest).is_some()) {
                 state.name(digest_key(name, &artifact.top().digest), stored.config.digest.clone(), now());
@@ -128,7 +129,10 @@ impl ImageStore {
         let config = self.raw_config(&image.id)?;
         let config_size = config.len() as u64;
         push_bytes(session, &config).await?;
-        let (bytes, media_type) = self.manifest_of(image, &blobs, config_size).await?;
+        let (bytes, media_type) = match self.inner.pushed_indexes.find(tag, &image.id) {
+            Some(index) => index,
+            None => self.manifest_of(image, &blobs, config_size).await?,
+        };
         let size = bytes.len();
         let digest = Digest::of(&bytes);
         let name = tag.tag.clone().unwrap_or_default();
