@@ -57,7 +57,9 @@ fn cdi_devices_bring_their_nodes_mounts_variables_and_hooks() {
 fn a_container_gets_its_cgroup_parent_and_limits_for_a_disk() {
     let lab = Lab::host(&[]);
     let parent = format!("/skep-lab/{}/jobs", lab.name());
-    let disk = std::fs::read_dir("/sys/block").expect("disks").flatten().next().expect("a disk").file_name();
+    // The last virtual disk is the least likely to be in use: other tests attach and detach the first loop devices.
+    let disks = std::fs::read_dir("/sys/block").expect("disks").flatten();
+    let (_, disk) = disks.map(|disk| (!disk.path().join("device").exists(), disk.file_name())).max().expect("a disk");
     let flags = format!("--cgroup-parent {parent} --device-read-bps /dev/{}:1mb", disk.display());
     let id = lab.docker(1, &format!("run -d --name box {flags} busybox sleep 1000")).ok();
     let limits = || {
