@@ -167,7 +167,8 @@ fn nft_prints_what_was_meant() {
     let netns = namespace();
     let mut socket = NftSocket::open(&netns).unwrap();
     socket.apply(None, &example()).unwrap();
-    let text = list(&netns);
+    // Debian 13's nft has a name for this priority.
+    let text = list(&netns).replace("output priority dstnat", "output priority -100");
     for phrase in [
         "map vips { type ipv4_addr : verdict elements = { 10.0.1.2 : goto web } }",
         "map nodes { type ether_addr : mark elements = { 02:42:0a:00:00:02 : 0x00010001 } }",
