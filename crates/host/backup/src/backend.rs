@@ -81,7 +81,7 @@ impl Backend {
             Ok(Some(pack)) if range.end <= pack.len() as u64 => {
                 Ok(pack.slice(range.start as usize..range.end as usize))
             }
-            // One bad sector must not cost the pack's other trees.
+            // A ranged read may still work, for example if the pack has a bad sector elsewhere.
             Ok(_) | Err(_) => self.get(FileType::Pack, id, Some(range)),
         }
     }

@@ -36,7 +36,7 @@ impl Watch {
         self.0.failure.get_or_init(|| error).clone()
     }
 
-    /// From now on, a repository that seems damaged is a reason to repeat the job.
+    /// Records the lock of a prune. Later damage is reported as `Locked`, so that the daemon repeats the job.
     pub(crate) fn note_prune(&self, lock: String) {
         self.0.prune.get_or_init(|| lock);
     }
