@@ -229,7 +229,7 @@ mod tests {
     fn session() -> (tempfile::TempDir, Session) {
         let folder = tempfile::tempdir().unwrap();
         let target = Target::Folder(folder.path().display().to_string());
-        let store = crate::store::connect(&target, Duration::ZERO, &Default::default()).unwrap();
+        let store = crate::store::connect(&target, crate::store::Patience::NONE, &Default::default()).unwrap();
         let repository = Repository::new(&RecoveryKey::new([7; 32]), "db");
         (folder, Session::open_or_create(store, &repository, &Default::default(), &|_| Ok(())).unwrap())
     }

@@ -107,8 +107,13 @@ fn supervise(
 
 fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
     let watch = &context.watch;
-    let is_query = matches!(job.action, Action::Init { .. } | Action::Catalog { .. });
-    let patience = if is_query { skep_outbound::retry::PATIENCE } else { limits::LONGEST_OUTAGE };
+    let patience = match job.action {
+        Action::Init { .. } => store::Patience::NEW_TARGET,
+        Action::Catalog { .. } => store::Patience::LISTING,
+        Action::Backup { .. } | Action::Restore { .. } | Action::Verify { .. } | Action::Forget { .. } => {
+            store::Patience::JOB
+        }
+    };
     let store = context.in_background(|| store::connect(&job.target, patience, watch))?;
     let open = |repository| Session::open(store.clone(), repository, watch);
     match &job.action {

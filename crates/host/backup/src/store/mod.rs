@@ -2,6 +2,7 @@
 
 mod folder;
 mod http;
+mod patience;
 mod remote;
 mod s3;
 mod sftp;
@@ -9,11 +10,11 @@ mod ssh;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use skep_model::backup::{Target, check_word};
 
+pub(crate) use self::patience::Patience;
 use crate::error::{Error, Result};
 use crate::watch::Watch;
 
@@ -61,8 +62,8 @@ pub(crate) trait Store: Send + Sync {
     fn set_idle(&self, _is_idle: bool) {}
 }
 
-/// Connects to a target, and fails if it does not exist. A request to a server is repeated for the time `patience`.
-pub(crate) fn connect(target: &Target, patience: Duration, watch: &Watch) -> Result<Arc<dyn Store>> {
+/// Connects to a target, and fails if it does not exist.
+pub(crate) fn connect(target: &Target, patience: Patience, watch: &Watch) -> Result<Arc<dyn Store>> {
     target.validate()?;
     let connect: remote::Connect = match target.clone() {
         Target::Folder(path) => return Ok(Arc::new(folder::Folder::open(path.as_ref())?)),

@@ -6,18 +6,17 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use skep_os::locked;
 use skep_outbound::retry::patient_pauses;
 
+use super::patience::Patience;
 use super::{Entry, Store};
 use crate::error::{Error, ErrorKind, Result};
 use crate::watch::Watch;
 
-/// Patience with a target that this job has never reached, whose address may be wrong, and with an optional change.
-const SHORT_PATIENCE: Duration = Duration::from_secs(5);
 /// Written files that are looked for after a broken connection: about 2 GiB of packs.
 const CHECKED_FILES: usize = 256;
 
@@ -26,8 +25,7 @@ pub(super) type Connect = Box<dyn Fn() -> Result<Arc<dyn Store>> + Send + Sync>;
 pub(super) struct Remote {
     connect: Connect,
     connection: Mutex<Option<Arc<dyn Store>>>,
-    /// Time after a request's first try in which further ones may begin.
-    patience: Duration,
+    patience: Patience,
     watch: Watch,
     has_answered: AtomicBool,
     /// Lasts until a request succeeds. rustic_core goes on after some failed reads, and each would wait again.
@@ -39,7 +37,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn open(connect: Connect, patience: Duration, watch: &Watch) -> Result<Self> {
+    pub(super) fn open(connect: Connect, patience: Patience, watch: &Watch) -> Result<Self> {
         let remote = Self {
             connect,
             connection: Mutex::default(),
@@ -56,7 +54,7 @@ impl Remote {
     }
 
     fn ask<T>(&self, request: impl Fn(&dyn Store) -> Result<T>) -> Result<T> {
-        let patience = if self.has_given_up.load(Ordering::Relaxed) { Duration::ZERO } else { self.patience };
+        let patience = if self.has_given_up.load(Ordering::Relaxed) { Patience::NONE } else { self.patience };
         let result = self.repeat(patience, &request);
         let has_given_up = result.as_ref().is_err_and(|error| error.kind.is_temporary());
         self.has_given_up.store(has_given_up, Ordering::Relaxed);
@@ -64,7 +62,7 @@ impl Remote {
     }
 
     /// A job that has failed or was cancelled still gets one try, to remove its lock and its files.
-    fn repeat<T>(&self, patience: Duration, request: &dyn Fn(&dyn Store) -> Result<T>) -> Result<T> {
+    fn repeat<T>(&self, patience: Patience, request: &dyn Fn(&dyn Store) -> Result<T>) -> Result<T> {
         let began = Instant::now();
         let mut pauses = patient_pauses();
         loop {
@@ -74,7 +72,8 @@ impl Remote {
             if !failure.is_some_and(ErrorKind::is_temporary) {
                 return result;
             }
-            let limit = if self.has_answered.load(Ordering::Relaxed) { patience } else { SHORT_PATIENCE };
+            let limit =
+                if self.has_answered.load(Ordering::Relaxed) { patience.once_reached } else { patience.at_first };
             let Some(pause) = pauses.next().filter(|pause| began.elapsed() + *pause < limit) else { return result };
             self.watch.sleep(pause)?;
         }
@@ -133,7 +132,7 @@ impl Store for Remote {
     }
 
     fn try_to_write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
-        self.repeat(SHORT_PATIENCE, &|store| store.write(path, parts))
+        self.repeat(Patience::OPTIONAL, &|store| store.write(path, parts))
     }
 
     fn remove(&self, path: &str) -> Result<()> {
@@ -143,7 +142,7 @@ impl Store for Remote {
 
     fn try_to_remove(&self, path: &str) -> Result<()> {
         locked(&self.written).retain(|(written, _)| written != path);
-        self.repeat(SHORT_PATIENCE, &|store| store.remove(path))
+        self.repeat(Patience::OPTIONAL, &|store| store.remove(path))
     }
 
     fn set_idle(&self, is_idle: bool) {
@@ -161,7 +160,7 @@ mod tests {
     use super::*;
 
     /// Returns the kind of the final error, and the number of tries, with a target that always fails so.
-    fn outcome(kind: ErrorKind, patience: Duration, watch: &Watch) -> (Option<ErrorKind>, u32) {
+    fn outcome(kind: ErrorKind, patience: Patience, watch: &Watch) -> (Option<ErrorKind>, u32) {
         let tries = Arc::new(AtomicU32::new(0));
         let counter = tries.clone();
         let connect: Connect = Box::new(move || {
@@ -174,9 +173,21 @@ mod tests {
     #[test]
     fn a_refusal_the_end_of_the_patience_and_a_cancellation_end_the_tries() {
         let watch = Watch::default();
-        assert_eq!(outcome(ErrorKind::Denied, Duration::MAX, &watch), (Some(ErrorKind::Denied), 1));
-        assert_eq!(outcome(ErrorKind::Busy, Duration::ZERO, &watch), (Some(ErrorKind::Busy), 1));
+        assert_eq!(outcome(ErrorKind::Denied, Patience::JOB, &watch), (Some(ErrorKind::Denied), 1));
+        assert_eq!(outcome(ErrorKind::Busy, Patience::NONE, &watch), (Some(ErrorKind::Busy), 1));
         watch.fail(Error::new(ErrorKind::Cancelled, "cancelled"));
-        assert_eq!(outcome(ErrorKind::Busy, Duration::MAX, &watch), (Some(ErrorKind::Cancelled), 1));
+        assert_eq!(outcome(ErrorKind::Busy, Patience::JOB, &watch), (Some(ErrorKind::Cancelled), 1));
+    }
+
+    #[test]
+    fn only_a_new_target_is_given_up_within_seconds_if_it_is_unreachable_from_the_start() {
+        let ends_in = |patience| {
+            let returns_at = Instant::now() + Patience::NEW_TARGET.at_first * 2;
+            let kind = move || if Instant::now() < returns_at { ErrorKind::Unreachable } else { ErrorKind::Denied };
+            let connect: Connect = Box::new(move || Err(Error::new(kind(), "failed")));
+            Remote::open(connect, patience, &Watch::default()).err().map(|error| error.kind)
+        };
+        assert_eq!(ends_in(Patience::NEW_TARGET), Some(ErrorKind::Unreachable));
+        assert_eq!(ends_in(Patience::JOB), Some(ErrorKind::Denied));
     }
 }
