@@ -16,7 +16,7 @@ pub struct Explanation {
     /// Dangers to the service's data in a later outage or update. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<Finding>,
-    /// Container labels with skep's prefix, which have no effect. They do not count against `as_asked`.
+    /// Container labels that have no effect, and missed migrations. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The homes of its volumes, in sentences.

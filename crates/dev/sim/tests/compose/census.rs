@@ -440,3 +440,24 @@ fn a_global_migration_is_not_missed_on_a_node_that_was_away_during_its_deploy() 
     assert_eq!(Census::of(view, job), Census { running: 0, desired: 0, completed: 1, exited: 0, missing: 0 });
     assert!(explain_tasks(view, job, swarm.now).as_asked && is_healthy(view, job));
 }
+
+#[test]
+fn explain_names_a_node_without_the_global_migration_until_its_advice_is_followed() {
+    let compose = |run: &str| {
+        let job = json!({"image": "app", "environment": {"RUN": run}, "deploy": {"mode": "global-job"}});
+        let gates = json!({"job": {"condition": "service_completed_successfully"}});
+        let web = json!({"image": "app", "depends_on": gates, "deploy": {"mode": "global"}});
+        json!({"services": {"job": job, "web": web}}).to_string()
+    };
+    let warnings = |swarm: &Swarm| {
+        explain(swarm.view(), swarm.view().service_named("shop_web").unwrap(), swarm.now).warnings.concat()
+    };
+    let mut swarm = Swarm::new(1);
+    swarm.deploy(&compose("1"));
+    assert_eq!(warnings(&swarm), "");
+    swarm.join(2);
+    swarm.rest();
+    assert!(warnings(&swarm).contains("on node2, where its migration shop_job has not run"), "{}", warnings(&swarm));
+    swarm.deploy(&compose("2"));
+    assert_eq!(warnings(&swarm), "");
+}

@@ -6,6 +6,7 @@
 mod advice;
 mod automation;
 mod homes;
+mod migrations;
 mod past;
 mod place;
 mod pods;
@@ -54,6 +55,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.past(&mut explanation);
     about.restarts_in_place(&mut explanation);
     explanation.risks.extend(about.replaced_files());
+    explanation.warnings.extend(about.missed_migrations());
     explanation.findings.extend(routes::findings(view, service));
     explanation.automation.extend(service.spec.workload.as_deref().map(workloads::owner));
     automation::add(view, service, now, &mut explanation);

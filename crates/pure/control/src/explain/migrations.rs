@@ -1,0 +1,46 @@
+//! Warns of tasks on nodes that have missed a global migration.
+//!
+//! Such tasks are not held back: a migration runs only in a deploy, and a failover must not wait for one.
+
+use std::collections::BTreeSet;
+
+use skep_model::STACK_LABEL;
+use skep_model::service::{Mode, Service};
+use skep_model::stack::Condition;
+
+use super::ServiceContext;
+use super::words::hosts;
+use crate::census::is_barred_migration;
+use crate::fit::fits_service;
+
+impl ServiceContext<'_> {
+    pub(super) fn missed_migrations(&self) -> Vec<String> {
+        let revision = self.service.spec.labels.get(STACK_LABEL).and_then(|stack| self.view.last_good(stack));
+        let Some(entry) = revision.and_then(|revision| revision.content.services.get(self.name())) else {
+            return Vec::new();
+        };
+        let awaited = entry.gates.iter().filter(|gate| gate.condition == Condition::Completed);
+        let jobs = awaited.filter_map(|gate| self.view.service_named(&gate.service));
+        jobs.filter(|job| job.spec.mode == Mode::GlobalJob && is_barred_migration(self.view, job))
+            .filter_map(|job| self.missed(job))
+            .collect()
+    }
+
+    fn missed(&self, job: &Service) -> Option<String> {
+        let run = self.view.tasks_of_service(&job.id).filter(|task| job.is_current(task));
+        let reached = BTreeSet::from_iter(run.filter_map(|task| task.node_id.as_ref()));
+        let fits = fits_service(&job.spec);
+        let unprepared = self.with(|task| {
+            task.is_live() && self.node(task).is_some_and(|node| fits(node) && !reached.contains(&node.id))
+        });
+        (!unprepared.is_empty()).then(|| {
+            format!(
+                "{} has tasks on {}, where its migration {} has not run. To run that on all nodes again, deploy \
+                 with a change to the migration, such as a new variable",
+                self.name(),
+                hosts(self.view, &unprepared),
+                job.spec.name
+            )
+        })
+    }
+}
