@@ -120,6 +120,15 @@ mod with_compose {
         check(2);
     }
 
+    /// The deploy after the rollback renames one service, and adds another with the same image.
+    #[test]
+    fn a_service_that_comes_with_a_renamed_one_needs_no_consent() {
+        let story = "stack orders inherited; add-reader orders 3; rename-service inherited 1; roll-back orders 5";
+        if let Some(failure) = play(&story.parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
     #[test]
     fn the_owner_of_docker_services_loses_no_data() {
         check(34);

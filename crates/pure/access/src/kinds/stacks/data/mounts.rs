@@ -58,8 +58,20 @@ fn predecessor<'a>(present: &Present<'a>, content: &Content, spec: &ServiceSpec)
         let live = present.live.values().map(|service| &service.spec);
         let removed = live.filter(|old| !content.services.contains_key(&old.name));
         let mut alike = removed.filter(|old| old.task.container.image == spec.task.container.image);
-        alike.next().filter(|_| alike.next().is_none())
+        let old = alike.next().filter(|_| alike.next().is_none())?;
+        // Of several new services with that image, the one that takes over the volumes is the renamed one.
+        let mut added = content.services.values().filter(|entry| present.live_spec(&entry.spec.name).is_none());
+        (takes_over(old, spec) || !added.any(|entry| takes_over(old, &entry.spec))).then_some(old)
     })
+}
+
+/// Whether `new` has the image of `old`, and writes to all of its volumes at the same paths.
+fn takes_over(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let [before, after] = [old, new].map(|spec| {
+        let writable = spec.task.mounts().filter(|mount| !mount.read_only);
+        BTreeSet::from_iter(writable.filter_map(|mount| Some((&mount.target, volume_name(mount)?))))
+    });
+    old.task.container.image == new.task.container.image && !before.is_empty() && before.is_subset(&after)
 }
 
 fn volumes_of(content: &Content) -> BTreeSet<String> {
