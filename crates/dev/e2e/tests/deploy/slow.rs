@@ -73,6 +73,15 @@ fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
 }
 
 #[test]
+fn an_unpushed_image_does_not_stand_in_for_that_of_a_busy_registry() {
+    let Some((shell, _registry)) = with_a_busy_registry() else { return };
+    shell.lab.docker_with_input(1, &["import", "-c", "ENV UNPUSHED=1", "-", "node1:5001/app"], &busybox_tar()).ok();
+    Project::new(&shell, "shop", &compose("node1:5001/app")).deploy(0);
+    let variables = shell.sh("docker exec shop_web.1 env").ok();
+    assert!(!variables.contains("UNPUSHED"), "{variables}");
+}
+
+#[test]
 fn a_build_outlasts_a_registry_that_is_busy_with_its_base_image() {
     let Some((shell, _registry)) = with_a_busy_registry() else { return };
     shell.sh("echo 'FROM node1:5001/app' | docker build -q -").ok();

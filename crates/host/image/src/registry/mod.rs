@@ -15,8 +15,7 @@ pub(crate) mod session;
 mod tls;
 pub(crate) mod words;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 
@@ -77,8 +76,8 @@ pub(super) struct Settings {
     usual: Mutex<Option<UsualClient>>,
     pub(super) downloads: Semaphore,
     pub(super) uploads: Semaphore,
-    /// Docker Hub or one of its mirrors has answered, whatever it said.
-    pub(super) has_reached_hub: AtomicBool,
+    /// The domains whose registry, or a mirror of it, has answered, whatever it said.
+    pub(super) reached: Mutex<BTreeSet<String>>,
 }
 
 /// The client for registries without their own certificates.
@@ -95,7 +94,7 @@ impl Settings {
         let insecure = config.insecure.iter().map(|text| Insecure::parse(text)).collect::<Result<_>>()?;
         Ok(Self {
             insecure,
-            has_reached_hub: AtomicBool::new(false),
+            reached: Mutex::default(),
             usual: Mutex::default(),
             downloads: Semaphore::new(config.max_concurrent_downloads.max(1)),
             uploads: Semaphore::new(config.max_concurrent_uploads.max(1)),

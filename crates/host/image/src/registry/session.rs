@@ -3,7 +3,6 @@
 
 mod tags;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE};
@@ -137,7 +136,7 @@ impl Session {
             let session = Self::new(settings, &endpoint, &reference.path, auth, actions)?;
             match session.ping().await {
                 Ok(challenge) => {
-                    settings.has_reached_hub.fetch_or(reference.domain == "docker.io", Ordering::Relaxed);
+                    locked(&settings.reached).insert(reference.domain.clone());
                     if let Some(challenge) = challenge {
                         session.authorize(&challenge, None).await.map_err(|error| session.named(manifest, error))?;
                     }
@@ -150,7 +149,7 @@ impl Session {
             }
         }
         // On a host without the internet, a mistyped name of a local image must not wait for Docker Hub.
-        let is_unseen_hub = reference.domain == "docker.io" && !settings.has_reached_hub.load(Ordering::Relaxed);
+        let is_unseen_hub = reference.domain == "docker.io" && !locked(&settings.reached).contains("docker.io");
         Err(match failure {
             Some(ImageError::Unreachable(text)) if is_unseen_hub => ImageError::Registry(text),
             Some(error) => error,

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::{StreamExt, TryStreamExt};
 use skep_boxed::boxed;
@@ -64,7 +63,12 @@ impl ImageStore {
         let state = self.state();
         let mut pulled = state.images().filter(|image| image.kept.public.is_some() && !image.kept.received);
         let has_pulled = pulled.any(|image| state.names_of(&image.id).any(|name| name.domain == "docker.io"));
-        !has_pulled && !self.inner.registries.settings().has_reached_hub.load(Ordering::Relaxed)
+        !has_pulled && !self.has_reached("docker.io")
+    }
+
+    /// Whether the registry has answered since the daemon started or reloaded its configuration.
+    pub fn has_reached(&self, domain: &str) -> bool {
+        skep_os::locked(&self.inner.registries.settings().reached).contains(domain)
     }
 
     /// Returns the documents from `digest` down to the config: indexes, a manifest, the config, or the last of them.

@@ -16,6 +16,9 @@ impl Sharing {
             return Ok(image);
         }
         match self.images.look_up(name, auth).await {
+            Err(error) if self.awaits_registry(name, &error) => Err(ImageError::Unavailable(format!(
+                "{error} (with `pull_policy: never`, a node's image of that name would be used)"
+            ))),
             Err(error) => match self.registry_after(name, &error) {
                 Some(registry) => self.among_nodes(name, registry).await?.ok_or(error),
                 None => Err(error),

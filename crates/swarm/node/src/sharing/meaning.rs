@@ -109,7 +109,10 @@ impl Sharing {
         }
         let answer = timeout(self.registry_deadline(name), self.images.digest_in_registry(name, auth)).await;
         let answer = answer.unwrap_or_else(|_| Err(ImageError::Unavailable("the registry does not answer".into())));
-        answer.map_err(|error| Registry::after(&error, self.images.is_without_hub()))
+        answer.map_err(|error| match self.awaits_registry(name, &error) {
+            true => Registry::Awaited,
+            false => Registry::after(&error, self.images.is_without_hub()),
+        })
     }
 
     /// Returns the image that a node gets for `docker run NAME`; `None` leaves the name to its registry. A worker

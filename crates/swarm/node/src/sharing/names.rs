@@ -64,8 +64,10 @@ pub(super) fn require_all(name: &Reference, offers: &[Offer]) -> Result<(), Imag
 pub(super) enum Registry {
     /// It has answered that it has no such image for this caller, or the swarm does without Docker Hub.
     LacksName,
-    /// It may have the image: it was not asked, was not reached, or failed, as under a rate limit.
+    /// It may have the image: it was not asked, was not reached, or failed.
     Unknown,
+    /// No node's image counts: see [`Sharing::awaits_registry`].
+    Awaited,
 }
 
 impl Registry {
@@ -86,6 +88,9 @@ pub(super) fn choose<'a>(
     offers: impl Iterator<Item = &'a Offer>,
     registry: Registry,
 ) -> Option<Unpublished> {
+    if registry == Registry::Awaited {
+        return None;
+    }
     let needs_trust = registry == Registry::Unknown && name.digest.is_none();
     let credible = offers.filter(|offer| !needs_trust || offer.trust == Trust::Everything);
     let images = credible.filter_map(|offer| Some((offer.trust, offer.image.clone()?)));
@@ -166,7 +171,16 @@ impl Sharing {
     /// word, because scripts ask it whether an image has been pushed.
     pub(super) fn registry_after(&self, name: &Reference, error: &ImageError) -> Option<Registry> {
         let may_ask_nodes = name.domain == "docker.io" || error.is_without_verdict();
-        may_ask_nodes.then(|| Registry::after(error, self.images.is_without_hub()))
+        (may_ask_nodes && !self.awaits_registry(name, error))
+            .then(|| Registry::after(error, self.images.is_without_hub()))
+    }
+
+    /// Whether a tag's registry is only away for now. A node's image of that name may be an old one, and must not
+    /// replace the registry's. A registry that has never answered may be out of this swarm's reach for good.
+    pub(super) fn awaits_registry(&self, name: &Reference, error: &ImageError) -> bool {
+        // Most local names are Docker Hub's, and they must work on a laptop that has gone offline.
+        let is_outage = if name.domain == "docker.io" { error.is_temporary() } else { error.may_pass() };
+        is_outage && name.digest.is_none() && self.images.has_reached(&name.domain)
     }
 
     /// Returns the image to which services with this name are pinned.
