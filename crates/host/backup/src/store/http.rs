@@ -18,6 +18,8 @@ use crate::error::{Error, Result};
 
 /// Time for a whole request. A pack of 8 MiB passes in it at 30 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time after which a read without an answer is sent again. The first one goes on, since the server may only be slow.
+const SECOND_READ_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
 pub(super) struct Client {
@@ -65,8 +67,18 @@ impl HttpService for Client {
         if request.method() == http::Method::PUT {
             self.add_checksum(&mut request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         }
-        let request = reqwest::Request::try_from(request.map(reqwest::Body::wrap)).map_err(classify)?;
-        let response: http::Response<reqwest::Body> = self.inner.execute(request).await.map_err(classify)?.into();
+        let send = || async {
+            self.inner.execute(reqwest::Request::try_from(request.clone().map(reqwest::Body::wrap))?).await
+        };
+        let second = async {
+            tokio::time::sleep(SECOND_READ_AFTER).await;
+            send().await
+        };
+        let answer = tokio::select! {
+            answer = send() => answer,
+            Ok(response) = second, if request.method().is_safe() => Ok(response),
+        };
+        let response: http::Response<reqwest::Body> = answer.map_err(classify)?.into();
         if let Some(region) = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok()) {
             self.named_region.get_or_init(|| region.to_owned());
         }

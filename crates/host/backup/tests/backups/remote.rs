@@ -46,6 +46,17 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
     round_trip(&fixture, "outages");
     assert_eq!(*faults.lock().unwrap(), BTreeSet::new());
 
+    let requests = AtomicUsize::new(0);
+    fixture.target = behind(&target, move |_| {
+        if requests.fetch_add(1, Ordering::Relaxed) > 0 {
+            return None;
+        }
+        // The first request stalls, and fails the backup if that still waits for it.
+        std::thread::sleep(std::time::Duration::from_mins(1));
+        Some("403 Forbidden")
+    });
+    round_trip(&fixture, "stall");
+
     let lacks_checksum = |head: &str| head.starts_with("PUT") && !head.contains("SignedHeaders=content-md5;");
     fixture.target = behind(&target, move |head| lacks_checksum(head).then_some("400 Bad Request"));
     round_trip(&fixture, "object-lock");
