@@ -461,3 +461,20 @@ fn explain_names_a_node_without_the_global_migration_until_its_advice_is_followe
     swarm.deploy(&compose("2"));
     assert_eq!(warnings(&swarm), "");
 }
+
+#[test]
+fn a_plan_names_the_dead_node_that_will_fail_its_deploy_and_counts_no_rollback() {
+    let compose = |image: &str| {
+        let pinned = json!({"placement": {"constraints": ["node.hostname==node2"]}});
+        let db = json!({"image": "db", "volumes": ["data:/data"], "deploy": pinned});
+        let web = json!({"image": image, "restart": "always"});
+        json!({"services": {"db": db, "web": web}, "volumes": {"data": {}}}).to_string()
+    };
+    let mut swarm = Swarm::new(2);
+    swarm.deploy(&compose("app"));
+    befall(&mut swarm, &[Fate::Dies]);
+    let plans = swarm.plan(&compose("new")).services;
+    assert!(plans[0].problems.concat().contains("node2 is down"), "{plans:?}");
+    assert_eq!(plans[1].starts, ["node1"]);
+    assert!(swarm.deploy(&compose("new")).failure().is_some());
+}

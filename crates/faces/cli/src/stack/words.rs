@@ -44,7 +44,10 @@ pub(super) fn services(plans: &[ServicePlan]) -> Vec<Line> {
         lines.push(Line::new(tone, &format!("  {verb} {:width$}", plan.name), &format!("   {}", effects(plan))));
         lines.extend(plan.changes.iter().map(|change| Line::text(&format!("      {}", field(change)))));
         let remark = |tone, head: &str, text: &str| Line::new(tone, &format!("      {head}: "), text);
-        lines.extend(plan.has_downtime.then(|| remark(Tone::Warning, "downtime", "for a moment no task runs")));
+        let is_stuck = plan.starts.is_empty() && !plan.problems.is_empty();
+        let downtime =
+            if is_stuck { "no task runs while the problem below lasts" } else { "for a moment no task runs" };
+        lines.extend(plan.has_downtime.then(|| remark(Tone::Warning, "downtime", downtime)));
         if !plan.overwritten.is_empty() {
             lines.push(remark(Tone::Warning, "overwrites edits", &plan.overwritten.join(", ")));
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::assignment::TaskReport;
 use skep_model::stack::plan::{PlannedAction, ServicePlan};
-use skep_model::stack::{Phase, Rollout, Stack};
+use skep_model::stack::{Failure, Phase, Rollout, Stack};
 use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{STACK_LABEL, TaskId, Timestamp};
 use skep_store::{Batch, Change, Object, Store, View};
@@ -52,6 +52,7 @@ pub(super) fn run(
     rehearsal.skip_fetching();
     let mut timers = Timers::default();
     let isolation = Isolation::until(is_abandoned);
+    let mut failure = None;
     for _ in 0..MAX_DECISIONS {
         let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
         let dirty = rehearsal.dirty.take();
@@ -61,6 +62,11 @@ pub(super) fn run(
         }
         timers.update(&decision.timers, &dirty);
         let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
+        failure = rehearsal.failure();
+        // The tasks of the rollback are no part of the plan.
+        if failure.is_some() {
+            break;
+        }
         for (plan, has_served) in plans.iter_mut().zip(&served) {
             let stays = matches!(plan.action, PlannedAction::Keep | PlannedAction::Update | PlannedAction::Replace);
             plan.has_downtime |= *has_served && stays && !serves(rehearsal.store.read(), stack, &plan.name);
@@ -81,8 +87,20 @@ pub(super) fn run(
     }
     for plan in plans {
         rehearsal.note(after, plan);
+        plan.problems.extend(failure.iter().filter(|it| it.service == plan.name).map(|it| forecast(after, stack, it)));
     }
     rehearsal.store.view()
+}
+
+/// No task fails in a rehearsal, so the usual cause is a node that is down.
+fn forecast(view: &View, stack: &str, failure: &Failure) -> String {
+    let service = service_of(view, stack, &failure.service);
+    let mut tasks = service.into_iter().flat_map(|service| view.tasks_of_service(&service.id));
+    let lost = tasks.find(|task| task.is_live() && view.is_lost(task));
+    match lost.and_then(|task| view.node(task.node_id.as_ref()?)) {
+        Some(node) => format!("{} is down. The deploy fails unless it returns in time.", node.description.hostname),
+        None => format!("A simulation of this deploy has failed: {}.", failure.reason),
+    }
 }
 
 fn is_of(stack: &str, task: &Task) -> bool {
@@ -109,6 +127,14 @@ impl Rehearsal<'_> {
             }
         }
         true
+    }
+
+    fn failure(&self) -> Option<Failure> {
+        let stack = self.store.read().get::<Stack>(self.stack)?;
+        match stack.status.rollout.as_ref().map(|rollout| &rollout.phase) {
+            Some(Phase::TakingBack { failure, .. }) => Some(failure.clone()),
+            _ => stack.status.ended.get(&stack.spec.wanted)?.outcome.failure().cloned(),
+        }
     }
 
     fn skip_fetching(&mut self) {
