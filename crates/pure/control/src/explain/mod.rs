@@ -401,7 +401,7 @@ impl<'a> ServiceContext<'a> {
                 }
                 (TaskState::Preparing, _) => {
                     format!(
-                        "{name} has been in preparation on {on} for {since}: its image is pulled and its container created."
+                        "{name} has been in preparation on {on} for {since}: that node is still pulling its image or creating its container."
                     )
                 }
                 _ if task.spec.container.healthcheck.is_some() => {

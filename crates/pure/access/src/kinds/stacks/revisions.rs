@@ -76,7 +76,7 @@ fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {
             "the stack {} takes {} KiB with its Compose files and variables, and may take {}: split it, or move long \
              values into configs",
             present.name,
-            bytes / 1024,
+            bytes.div_ceil(1024),
             MAX_REVISION_BYTES / 1024
         )));
     }
