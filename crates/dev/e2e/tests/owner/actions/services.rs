@@ -35,6 +35,7 @@ pub(super) fn restart(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
 pub(super) fn crash(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let task = owner.task(kind)?;
     owner.world.note(format!("# {task} exits"));
+    owner.world.crashes += 1;
     owner.world.witness().hang_up(&task);
     let is_noticed = || owner.world.list(task.host, "/containers/json").len() <= containers_on(owner, task.host);
     owner.world.until(Rule::Consent, "the container ends", is_noticed)
