@@ -53,12 +53,12 @@ fn with_a_registry() -> Option<(Shell, Registry)> {
 /// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
 fn with_a_busy_registry() -> Option<(Shell, Registry)> {
     let (shell, registry) = with_a_registry()?;
-    // Each manifest fails more often than one request is repeated.
+    // Each manifest fails more often than one look-up asks for it: twice by HEAD, and five times by GET.
     let lines = [
         "bind :5001",
         "stick-table type string len 200 size 100 store http_req_cnt",
         "http-request track-sc0 path",
-        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 6 }",
+        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 8 }",
         "server registry 127.0.0.1:5000",
     ];
     shell.serve_haproxy(1, "busy", &lines);
@@ -75,7 +75,7 @@ fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
 #[test]
 fn an_unpushed_image_does_not_stand_in_for_that_of_a_busy_registry() {
     let Some((shell, _registry)) = with_a_busy_registry() else { return };
-    shell.lab.docker_with_input(1, &["import", "-c", "ENV UNPUSHED=1", "-", "node1:5001/app"], &busybox_tar()).ok();
+    shell.sh("printf 'FROM node1:5000/app\\nENV UNPUSHED=1' | docker build -q -t node1:5001/app -").ok();
     Project::new(&shell, "shop", &compose("node1:5001/app")).deploy(0);
     let variables = shell.sh("docker exec shop_web.1 env").ok();
     assert!(!variables.contains("UNPUSHED"), "{variables}");
