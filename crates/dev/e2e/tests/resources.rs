@@ -60,8 +60,13 @@ fn a_container_gets_its_cgroup_parent_and_limits_for_a_disk() {
     // The last virtual disk is the least likely to be in use: other tests attach and detach the first loop devices.
     let disks = std::fs::read_dir("/sys/block").expect("disks").flatten();
     let (_, disk) = disks.map(|disk| (!disk.path().join("device").exists(), disk.file_name())).max().expect("a disk");
-    let flags = format!("--cgroup-parent {parent} --device-read-bps /dev/{}:1mb", disk.display());
-    let id = lab.docker(1, &format!("run -d --name box {flags} busybox sleep 1000")).ok();
+    // By the API, because Debian 13's docker CLI does not send --device-read-bps.
+    let limit = json!({ "Path": format!("/dev/{}", disk.display()), "Rate": 1_048_576 });
+    let host_config = json!({ "CgroupParent": parent, "BlkioDeviceReadBps": [limit] });
+    let container = json!({ "Image": "busybox", "Cmd": ["sleep", "1000"], "HostConfig": host_config });
+    assert_eq!(lab.api("POST", "/containers/create?name=box", &container).0, 201);
+    lab.docker(1, "start box").ok();
+    let id = lab.docker(1, "inspect -f {{.Id}} box").ok();
     let limits = || {
         let files = [
             format!("/sys/fs/cgroup/blkio{parent}/{id}/blkio.throttle.read_bps_device"),
