@@ -74,11 +74,11 @@ fn a_deploy_outlasts_a_registry_that_is_busy_at_the_look_up_and_at_the_pull() {
 
 #[test]
 fn an_unpushed_image_does_not_stand_in_for_that_of_a_busy_registry() {
-    let Some((shell, _registry)) = with_a_busy_registry() else { return };
+    let Some((shell, _registry)) = with_a_registry() else { return };
+    shell.serve_haproxy(1, "busy", &["bind :5001", "http-request return status 503"]);
     shell.sh("printf 'FROM node1:5000/app\\nENV UNPUSHED=1' | docker build -q -t node1:5001/app -").ok();
-    Project::new(&shell, "shop", &compose("node1:5001/app")).deploy(0);
-    let variables = shell.sh("docker exec shop_web.1 env").ok();
-    assert!(!variables.contains("UNPUSHED"), "{variables}");
+    Project::new(&shell, "shop", &compose("node1:5001/app"));
+    shell.sh(&format!("cd shop; {DEPLOY}")).fails("cannot look up the image");
 }
 
 #[test]
