@@ -53,12 +53,12 @@ fn with_a_registry() -> Option<(Shell, Registry)> {
 /// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
 fn with_a_busy_registry() -> Option<(Shell, Registry)> {
     let (shell, registry) = with_a_registry()?;
-    // Each manifest fails more often than one look-up asks for it: twice by HEAD, and five times by GET.
+    // Each manifest fails more often than one request is repeated.
     let lines = [
         "bind :5001",
         "stick-table type string len 200 size 100 store http_req_cnt",
         "http-request track-sc0 path",
-        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 8 }",
+        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 6 }",
         "server registry 127.0.0.1:5000",
     ];
     shell.serve_haproxy(1, "busy", &lines);
