@@ -59,7 +59,7 @@ fn predecessor<'a>(present: &Present<'a>, content: &Content, spec: &ServiceSpec)
         let removed = live.filter(|old| !content.services.contains_key(&old.name));
         let mut alike = removed.filter(|old| old.task.container.image == spec.task.container.image);
         let old = alike.next().filter(|_| alike.next().is_none())?;
-        // Of several new services with that image, the one that takes over the volumes is the renamed one.
+        // Several new services may have that image. The renamed one is that which takes over the volumes.
         let mut added = content.services.values().filter(|entry| present.live_spec(&entry.spec.name).is_none());
         (takes_over(old, spec) || !added.any(|entry| takes_over(old, &entry.spec))).then_some(old)
     })
