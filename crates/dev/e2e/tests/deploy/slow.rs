@@ -53,12 +53,14 @@ fn with_a_registry() -> Option<(Shell, Registry)> {
 /// The registry at `node1:5001` has the image `app`, and logs to `busy.log`.
 fn with_a_busy_registry() -> Option<(Shell, Registry)> {
     let (shell, registry) = with_a_registry()?;
-    // Each manifest fails more often than one request is repeated.
+    // Each manifest fails for longer than one request is repeated, counted from the first request for it.
     let lines = [
         "bind :5001",
-        "stick-table type string len 200 size 100 store http_req_cnt",
+        "stick-table type string len 200 size 100 store gpt0",
         "http-request track-sc0 path",
-        "http-request return status 503 if { path_sub manifests } { sc0_http_req_cnt le 6 }",
+        "http-request sc-set-gpt0(0) date(10) if { sc0_get_gpt0 eq 0 }",
+        "http-request set-var(txn.now) date",
+        "http-request return status 503 if { path_sub manifests } { sc0_get_gpt0,sub(txn.now) gt 0 }",
         "server registry 127.0.0.1:5000",
     ];
     shell.serve_haproxy(1, "busy", &lines);
