@@ -33,7 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-control", &["skep-access", "skep-routes", "skep-store", "skep-model"]),
     ("skep-agent", &["skep-model"]),
     ("skep-access", &["skep-agent", "skep-routes", "skep-store", "skep-model"]),
-    ("skep-monitor", &["skep-control", "skep-routes", "skep-store", "skep-model"]),
+    ("skep-monitor", &["skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
     ("skep-kubeapi", &[]),
     ("skep-kube", &["skep-kubeapi", "skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
     ("skep-telemetry", &["skep-outbound", "skep-os", "skep-model"]),

@@ -137,11 +137,17 @@ interface BackupRow extends Record<"State" | "Summary" | "Schedule" | "NextDue" 
 }
 
 type FailedBackup = { At: string; Reason: string; Attempts: number; RetryAt: string };
-type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency", string> & {
+type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency" | "Remark", string> & {
   Revision: number;
   Files: number;
   Bytes: number;
 };
+type SnapshotFile = Record<"Path" | "Kind" | "Modified", string> & { Bytes: number };
+type DataRow = Record<
+  "Name" | "Kind" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
+  string
+>;
+type BackupStatus = { Rehearsal: boolean; Data: DataRow[]; Notes: string[] };
 type RunRow = { ID: string; CreatedAt: string; Jobs: JobRow[] };
 type JobRow = Record<"Kind" | "Volume" | "State" | "Progress", string> & {
   DoneBytes: number;

@@ -20,6 +20,7 @@ pub mod load;
 pub mod plugin;
 pub mod service;
 pub mod shell;
+pub mod targets;
 pub mod token;
 
 use std::path::{Path, PathBuf};

@@ -1,288 +1,144 @@
-//! `skep swarm backup` and `restore`: copy a backup between a file and the daemon, or restore one from a backup target.
+//! `skep backup …`: all commands about backups. Some have an older name under `volume`, `swarm` or `backup-target`.
 
-use std::io::{IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+mod files;
+mod recover;
+mod status;
 
-use anyhow::{Context, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE;
-use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
-use futures_util::TryStreamExt;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::Response;
-use hyper::body::{Frame, Incoming};
-use serde::Deserialize;
-use skep_api::backup::RestoreSwarmRequest;
-use skep_client::empty;
-use skep_os::file::Durability;
-use tokio::io::AsyncRead;
-use tokio_util::io::ReaderStream;
+use clap::{ArgGroup, Subcommand};
+use skep_api::backup::PolicyRequest;
+use skep_api::volume_home::Effect;
 
 use crate::api::Api;
-use crate::credentials::{Credentials, read_recovery_key};
+use crate::backup_target::{self, TargetCommand};
+use crate::consent::{self, Consent};
+use crate::context::Daemon;
+use crate::format::List;
+use crate::swarm_backup::{self, RECOVERY};
+use crate::volume::backups::{self, BackupArgs, RestoreArgs, SnapshotsArgs};
+use crate::{complete, volume};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  skep backup target set /mnt/backups --schedule @daily >recovery.key
+  skep backup now
+  skep backup status
+  skep backup recover /mnt/backups --recovery-key-file recovery.key    on an empty host";
 
 #[derive(Subcommand)]
 pub enum BackupCommand {
-    /// Write the whole state of the swarm to a file, while the swarm runs
+    /// List all data with its last backup, and what would be lost now; unprotected data comes first
+    Status(List),
+    /// Manage the places of the backups: a folder, an S3 bucket or an SFTP server
+    #[command(subcommand)]
+    Target(TargetCommand),
+    /// Set or end a volume's schedule, retention and standby
     ///
-    /// The backup has the services, secrets, configs, networks, nodes, join tokens and the root certificate with its
-    /// key, as of one moment. It includes every write that was acknowledged before. The file is encrypted with the
-    /// passphrase, or without one with the unlock key if managers are locked (docker swarm update --autolock).
-    /// Otherwise everyone who has the file can read it. Any manager can make a backup. A context counts only if
-    /// --context names it.
-    Backup {
-        /// File to write; `-` is standard output
-        file: PathBuf,
-        /// Encrypt with the passphrase in this file
-        #[arg(long, value_name = "FILE")]
-        passphrase_file: Option<PathBuf>,
+    /// They stay with the volume, whatever uses it. The labels skep.backup, skep.backup.keep and skep.volume.standby
+    /// set them, too, but removing a label ends nothing.
+    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["schedule", "keep", "standby"])))]
+    Policy {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volume: String,
+        /// '30 2 * * *' (UTC), @daily, '@every 6h', off, or default for the target's
+        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        schedule: Option<String>,
+        /// Counts such as daily=7,weekly=4, or default for the target's
+        #[arg(long, value_name = "COUNTS", value_parser = NonEmptyStringValueParser::new())]
+        keep: Option<String>,
+        /// Time between the updates of a standby, or off
+        #[arg(long, value_name = "DURATION", value_parser = NonEmptyStringValueParser::new())]
+        standby: Option<String>,
     },
-    /// Make this host the only manager of the swarm in a backup
+    /// Back volumes up now, at one moment
     ///
-    /// The host must be outside a swarm or, with --force, its only manager. A file that is truncated, altered or
-    /// encrypted with another key is refused and changes nothing. The replaced state is kept (swarm.replaced beside
-    /// swarm in the data root) until the restored swarm has a leader. Workers that know this host's address come back
-    /// by themselves. Other managers must leave the swarm and join again. A context counts only if --context names it.
-    ///
-    /// With --from the backup comes from a backup target, which gets the swarm's state after each backup of volumes.
-    /// `skep volume restore --all` then brings back the data of lost hosts.
+    /// The data is uploaded while the tasks run. They are frozen only while the files that changed meanwhile are
+    /// copied, unless a label names another method (skep.backup.hook, skep.backup.consistency). Other volumes of the
+    /// same stack are backed up, too. The exit code is 0 only if all were saved. Interrupting this command does not end
+    /// the backup; `skep backup cancel` does. `skep backup target set` chooses the place and the schedule.
     #[command(after_help = "Examples:
-  skep swarm restore swarm.backup --passphrase-file passphrase
-  skep swarm restore --from s3:https://s3.example.com/backups --recovery-key-file recovery.key")]
-    Restore(Box<RestoreArgs>),
+  skep backup now shop_data
+  skep backup now --stack shop")]
+    #[command(visible_aliases = ["create", "run"])]
+    Now(BackupArgs),
+    /// List the snapshots in the backup target, oldest first
+    ///
+    /// A snapshot's consistency is paused (the files of one instant, as after a power failure), hook (the output of a
+    /// command such as pg_dump) or live (files that may be of different instants).
+    #[command(visible_aliases = ["list", "snapshots"])]
+    Ls(SnapshotsArgs),
+    /// Restore volumes from the backup target, in place or under a new name
+    ///
+    /// The command says what it would replace, and asks. The snapshot is downloaded beside the present data while the
+    /// tasks run. Then they are stopped, and start on the restored data. The replaced data is kept for a day. After a
+    /// failure the present data stays in use. Interrupting this command does not end the restore; `skep backup cancel`
+    /// does.
+    ///
+    /// A hook's dump is loaded into a new database that no client reaches, whose files then replace the present ones.
+    #[command(after_help = "Examples:
+  skep backup restore shop_data                                   the newest snapshot, in place
+  skep backup restore shop_data --snapshot 4f2a91c0 --as monday   an older one, as a new volume
+  skep backup restore --stack shop                                all volumes of a stack
+  skep backup restore shop_uploads --path 2026/logo.png           one file")]
+    #[command(visible_alias = "load")]
+    Restore(RestoreArgs),
+    /// List a folder in a snapshot
+    Files {
+        #[command(flatten)]
+        place: files::Place,
+        #[command(flatten)]
+        list: List,
+    },
+    /// Print a file of a snapshot
+    Cat(files::Place),
+    /// End a volume's backup or restore
+    Cancel {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volume: String,
+    },
+    Recover(Box<recover::RecoverArgs>),
+    /// Tell a restored swarm that it is production
+    EndRehearsal(Consent),
+    /// Copy the swarm's state, without its data, to a file or back
+    #[command(subcommand)]
+    State(swarm_backup::BackupCommand),
 }
 
-#[derive(Args)]
-pub struct RestoreArgs {
-    /// File to read; `-` is standard input
-    #[arg(required_unless_present = "from")]
-    #[arg(conflicts_with_all = ["from", "recovery_key_file", "snapshot", "Credentials"])]
-    file: Option<PathBuf>,
-    #[command(flatten)]
-    seal: SealArgs,
-    /// Read the backup from this target, written as for `skep backup-target set`
-    #[arg(long, value_name = "URL", requires = "recovery_key_file", conflicts_with = "SealArgs")]
-    from: Option<String>,
-    /// File with the target's recovery key
-    #[arg(long, value_name = "FILE")]
-    recovery_key_file: Option<PathBuf>,
-    /// Id of a snapshot of _swarm in the target [default: the newest]
-    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
-    snapshot: Option<String>,
-    /// Replace the swarm of which this host is the only manager
-    #[arg(long)]
-    force: bool,
-    /// Address or interface to listen on, with a port, as for docker swarm init [default: 0.0.0.0:2377]
-    #[arg(long, value_name = "ADDR")]
-    listen_addr: Option<String>,
-    /// Address or interface to advertise, with a port, as for docker swarm init
-    #[arg(long, value_name = "ADDR")]
-    advertise_addr: Option<String>,
-    /// Address or interface for data path traffic, as for docker swarm init
-    #[arg(long, value_name = "ADDR")]
-    data_path_addr: Option<String>,
-    #[command(flatten)]
-    credentials: Credentials,
-}
-
-/// Key with which a backup was encrypted.
-#[derive(Args)]
-struct SealArgs {
-    /// Decrypt with the passphrase in this file
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
-    /// Decrypt with the unlock key (SWMKEY-1-…) in this file: the swarm's key when the backup was made
-    #[arg(long, value_name = "FILE", conflicts_with = "passphrase_file")]
-    unlock_key_file: Option<PathBuf>,
-}
-
-/// Progress is reported each time that this many bytes have passed.
-const PROGRESS_STEP_BYTES: u64 = 8 * 1024 * 1024;
-
-pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::Result<()> {
+    // A restore must never reach another swarm by accident.
+    if matches!(command, BackupCommand::State(_)) {
+        daemon.context.get_or_insert_with(|| "default".to_owned());
+    }
+    let api = || Api::of(&daemon);
     match command {
-        BackupCommand::Backup { file, passphrase_file } => {
-            backup(&file, api, &SealArgs { passphrase_file, unlock_key_file: None }).await
+        BackupCommand::Status(list) => status::print(&api()?, &list).await,
+        BackupCommand::Target(command) => backup_target::run(&daemon, command).await,
+        BackupCommand::Policy { volume, schedule, keep, standby } => {
+            let [schedule, keep, standby] = [schedule, keep, standby].map(Option::unwrap_or_default);
+            let effect = volume::post(&api()?, &volume, "policy", &PolicyRequest { schedule, keep, standby }).await?;
+            consent::explain(&effect.consequences);
+            Ok(())
         }
-        BackupCommand::Restore(mut arguments) => {
-            let Some(file) = arguments.file.take() else { return restore_from_target(api, *arguments).await };
-            let RestoreArgs { seal, force, listen_addr, advertise_addr, data_path_addr, .. } = *arguments;
-            let query =
-                [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
-            let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));
-            let path = format!("/skep/restore?force={force}{}", given.collect::<String>());
-            restore(&file, api, &seal, &path).await
+        BackupCommand::Now(arguments) => backups::back_up(&api()?, arguments).await,
+        BackupCommand::Ls(arguments) => backups::list(&api()?, arguments).await,
+        BackupCommand::Restore(arguments) => backups::restore(&api()?, arguments).await,
+        BackupCommand::Files { place, list } => place.list(&api()?, &list).await,
+        BackupCommand::Cat(place) => place.print(&api()?).await,
+        BackupCommand::Cancel { volume } => {
+            volume::cancel(&api()?, &volume).await.map(|ended| consent::explain(&ended))
         }
+        BackupCommand::Recover(arguments) => arguments.run(&api()?).await,
+        BackupCommand::EndRehearsal(consent) => end_rehearsal(&api()?, &consent).await,
+        BackupCommand::State(command) => swarm_backup::run(&api()?, command).await,
     }
 }
 
-/// Returns the value of `X-Skep-Key`, if there is a key.
-fn key_header(seal: &SealArgs) -> anyhow::Result<Option<String>> {
-    let read = |path: &Option<PathBuf>| {
-        let Some(path) = path else { return Ok(String::new()) };
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => bail!("{} is empty", path.display()),
-            text => Ok(text.to_owned()),
-        }
-    };
-    let (passphrase, unlock_key) = (read(&seal.passphrase_file)?, read(&seal.unlock_key_file)?);
-    if passphrase.is_empty() && unlock_key.is_empty() {
-        return Ok(None);
+async fn end_rehearsal(api: &Api, consent: &Consent) -> anyhow::Result<()> {
+    let path = format!("{RECOVERY}/end-rehearsal");
+    if !consent.force {
+        consent::explain(&api.call_patiently::<Effect>("POST", &format!("{path}?dryRun=1"), &()).await?.consequences);
+        consent::ask()?;
     }
-    let json = serde_json::json!({ "Passphrase": passphrase, "UnlockKey": unlock_key });
-    Ok(Some(URL_SAFE.encode(json.to_string())))
-}
-
-fn request(api: &Api, method: &str, path: &str, seal: &SealArgs) -> anyhow::Result<hyper::http::request::Builder> {
-    let mut request = api.head(method, path);
-    if let Some(key) = key_header(seal)? {
-        request = request.header("X-Skep-Key", key);
-    }
-    Ok(request)
-}
-
-/// Parts of a backup's first line that the user sees.
-#[derive(Deserialize)]
-struct Header {
-    cluster_id: String,
-    index: u64,
-    sealed_with: serde_json::Value,
-}
-
-struct Progress {
-    verb: &'static str,
-    bytes: u64,
-    told: u64,
-}
-
-impl Progress {
-    fn new(verb: &'static str) -> Self {
-        Self { verb, bytes: 0, told: 0 }
-    }
-
-    fn add(&mut self, bytes: usize) {
-        self.bytes += bytes as u64;
-        if self.bytes - self.told >= PROGRESS_STEP_BYTES && std::io::stderr().is_terminal() {
-            self.told = self.bytes;
-            eprint!("\r{} {} MiB", self.verb, self.bytes >> 20);
-        }
-    }
-
-    fn end(&self) {
-        if self.told > 0 {
-            eprintln!();
-        }
-    }
-}
-
-async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
-    let to_stdout = file == Path::new("-");
-    if to_stdout && std::io::stdout().is_terminal() {
-        bail!("a backup is binary: name a file, or redirect the output");
-    }
-    let response = api.0.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
-    if to_stdout {
-        let header = receive(response, &mut std::io::stdout().lock()).await?;
-        return print_summary(&header, "standard output");
-    }
-    // Write to another file first, so that a failed backup does not destroy the previous one.
-    let name = file.file_name().with_context(|| format!("{} is not a file name", file.display()))?;
-    let partial = file.with_file_name(format!(".{}.{}", name.to_string_lossy(), std::process::id()));
-    let write = async {
-        let mut out = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-        let header = receive(response, &mut out).await?;
-        skep_os::file::put_in_place(&out, &partial, file, Durability::Synced)?;
-        anyhow::Ok(header)
-    };
-    match write.await {
-        Ok(header) => print_summary(&header, &file.display().to_string()),
-        Err(error) => {
-            let _ = std::fs::remove_file(&partial);
-            Err(error.context(format!("cannot write {}", file.display())))
-        }
-    }
-}
-
-async fn receive(response: Response<Incoming>, out: &mut impl Write) -> anyhow::Result<(Vec<u8>, u64)> {
-    let mut progress = Progress::new("received");
-    let mut header = Vec::new();
-    let mut body = response.into_body();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.context("the daemon disconnected during the backup")?.into_data() else { continue };
-        if !header.contains(&b'\n') {
-            header.extend_from_slice(&data);
-        }
-        out.write_all(&data)?;
-        progress.add(data.len());
-    }
-    out.flush()?;
-    progress.end();
-    Ok((header, progress.bytes))
-}
-
-fn print_summary((header, bytes): &(Vec<u8>, u64), place: &str) -> anyhow::Result<()> {
-    let line = header.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let header: Header = serde_json::from_slice(line).context("the daemon did not send a backup")?;
-    eprintln!("Backed up swarm {} up to log index {}: {bytes} bytes in {place}", header.cluster_id, header.index);
-    match &header.sealed_with {
-        serde_json::Value::String(with) if with == "UnlockKey" => {
-            eprintln!("Encrypted with the swarm's present unlock key (docker swarm unlock-key): keep the key, too.");
-        }
-        serde_json::Value::Object(with) if with.contains_key("Passphrase") => {
-            eprintln!("Encrypted with the passphrase.");
-        }
-        _ => eprintln!(
-            "NOT encrypted: everyone who can read it has all secrets and the root CA's key. See --passphrase-file."
-        ),
-    }
+    api.post(&path, &()).await?;
+    println!("This swarm is production.");
     Ok(())
-}
-
-async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow::Result<()> {
-    let input: Box<dyn AsyncRead + Send + Unpin> = if file == Path::new("-") {
-        let stdin = std::io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
-        Box::new(tokio::fs::File::from_std(stdin.into()))
-    } else {
-        let opened = tokio::fs::File::open(file).await;
-        Box::new(opened.with_context(|| format!("cannot open {}", file.display()))?)
-    };
-    let mut progress = Progress::new("sent");
-    let parts = ReaderStream::with_capacity(input, 256 * 1024).map_ok(move |part: Bytes| {
-        progress.add(part.len());
-        Frame::data(part)
-    });
-    let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
-    let answer = api.0.send(request).await?.into_body().collect().await?.to_bytes();
-    let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
-    print_restored(&node_id);
-    Ok(())
-}
-
-async fn restore_from_target(api: &Api, arguments: RestoreArgs) -> anyhow::Result<()> {
-    let source = arguments.from.zip(arguments.recovery_key_file);
-    let (url, key_file) = source.context("give a file, or --from and --recovery-key-file")?;
-    let request = RestoreSwarmRequest {
-        access: arguments.credentials.read(&url)?,
-        url,
-        recovery_key: read_recovery_key(&key_file)?.printable().expose().to_owned(),
-        snapshot: arguments.snapshot.unwrap_or_default(),
-        listen_addr: arguments.listen_addr.unwrap_or_default(),
-        advertise_addr: arguments.advertise_addr.unwrap_or_default(),
-        data_path_addr: arguments.data_path_addr.unwrap_or_default(),
-        force: arguments.force,
-    };
-    let node_id: String = api.call_patiently("POST", "/skep/restore/from-target", &request).await?;
-    print_restored(&node_id);
-    println!("If the hosts of its volumes are lost, run 'skep volume restore --all' to bring their data back.");
-    Ok(())
-}
-
-fn print_restored(node_id: &str) {
-    println!("Swarm restored: this node ({node_id}) is its only manager.");
-    println!("To add others, run 'docker swarm join-token manager' (or worker) and follow the instructions.");
 }

@@ -1,4 +1,4 @@
-//! `skep backup-target …`: the place of the swarm's backups.
+//! `skep backup target …`: the place of the swarm's backups.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use skep_api::backup::{SetTargetRequest, TargetSet};
 use skep_api::volume_home::Effect;
 use skep_model::backup::check_word;
-use skep_model::overview::TargetRow;
+use skep_model::overview::{BackupStatus, TargetRow};
 use skep_model::text::plain;
 
 use crate::api::Api;
@@ -18,6 +18,7 @@ use crate::consent::{self, Consent};
 use crate::context::Daemon;
 use crate::credentials::{Credentials, read_recovery_key};
 use crate::format::Format;
+use crate::volume::backups::Which;
 use crate::volume::words;
 
 const TARGET: &str = "/skep/backup-target";
@@ -33,20 +34,30 @@ pub enum TargetCommand {
     /// begins in the user's home; //PATH is absolute. With the present URL, the command changes only what its flags
     /// name.
     #[command(after_help = "Examples:
-  skep backup-target set /mnt/backups --schedule @daily >recovery.key
-  skep backup-target set s3:https://s3.example.com/backups \\
+  skep backup target set /mnt/backups --schedule @daily >recovery.key
+  skep backup target set s3:https://s3.example.com/backups \\
     --access-key-file id --secret-key-file secret
-  skep backup-target set sftp://skep@nas.example.com/backups \\
+  skep backup target set sftp://skep@nas.example.com/backups \\
     --ssh-key-file id_ed25519 --host-key 'ssh-ed25519 AAAA…'")]
     Set(Box<SetArgs>),
     /// Show the target, its schedule, and the last backup of the swarm's state
-    Inspect(Format),
+    Inspect {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        format: Format,
+    },
     /// Stop using the target; the backups in it stay
     #[command(visible_alias = "remove")]
-    Rm(Consent),
+    Rm {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Print the password with which restic opens a volume's backups; needs no daemon
     #[command(after_help = "Example:
-  export RESTIC_PASSWORD=$(skep backup-target password shop_data --recovery-key-file recovery.key)
+  export RESTIC_PASSWORD=$(skep backup target password shop_data --recovery-key-file recovery.key)
   restic --repo /mnt/backups/shop_data snapshots")]
     Password {
         /// Name of the volume, or _swarm for the swarm's state
@@ -74,16 +85,19 @@ pub struct SetArgs {
     recovery_key_file: Option<PathBuf>,
     #[command(flatten)]
     credentials: Credentials,
+    /// Set the second target, which gets backups of its own with the same schedules and key
+    #[arg(long)]
+    second: bool,
 }
 
 pub(crate) async fn run(daemon: &Daemon, command: TargetCommand) -> anyhow::Result<()> {
     match command {
         TargetCommand::Set(arguments) => set(&Api::of(daemon)?, *arguments).await,
-        TargetCommand::Inspect(format) => {
-            let target: TargetRow = Api::of(daemon)?.get(TARGET).await?;
+        TargetCommand::Inspect { which, format } => {
+            let target: TargetRow = Api::of(daemon)?.get(&format!("{TARGET}?{which}")).await?;
             format.report(&target, || writeln!(io::stdout(), "{}", words::target(&target).join("\n")))
         }
-        TargetCommand::Rm(consent) => remove(&Api::of(daemon)?, &consent).await,
+        TargetCommand::Rm { which, consent } => remove(&Api::of(daemon)?, which, &consent).await,
         TargetCommand::Password { volume, recovery_key_file } => {
             check_word("volume name", &volume, "._-")?;
             println!("{}", read_recovery_key(&recovery_key_file)?.restic_password(&volume).expose());
@@ -97,6 +111,7 @@ async fn set(api: &Api, arguments: SetArgs) -> anyhow::Result<()> {
     let request = SetTargetRequest {
         access: arguments.credentials.read(&arguments.url)?,
         url: arguments.url,
+        second: arguments.second,
         schedule: arguments.schedule.unwrap_or_default(),
         keep: arguments.keep.unwrap_or_default(),
         recovery_key: given_key.map(|key| key.printable().expose().to_owned()).unwrap_or_default(),
@@ -112,13 +127,18 @@ async fn set(api: &Api, arguments: SetArgs) -> anyhow::Result<()> {
     writeln!(io::stdout(), "{key}").with_context(|| format!("cannot write the recovery key {key}: copy it from here"))
 }
 
-async fn remove(api: &Api, consent: &Consent) -> anyhow::Result<()> {
-    let path = if consent.force { TARGET.to_owned() } else { format!("{TARGET}?dryRun=1") };
+async fn remove(api: &Api, which: Which, consent: &Consent) -> anyhow::Result<()> {
+    let target = format!("{TARGET}?{which}");
+    // A manager of release 0.2.0 lacks this route, and would remove its only target.
+    if which.second {
+        api.get::<BackupStatus>("/skep/backup-status").await?;
+    }
+    let path = format!("{target}&dryRun={}", !consent.force);
     let effect: Effect = api.call_patiently("DELETE", &path, &()).await?;
     consent::explain(&effect.consequences);
     if !consent.force {
         consent::ask()?;
-        api.call_patiently::<Effect>("DELETE", TARGET, &()).await?;
+        api.call_patiently::<Effect>("DELETE", &target, &()).await?;
     }
     println!("The backup target is removed.");
     Ok(())

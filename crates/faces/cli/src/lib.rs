@@ -32,6 +32,7 @@ mod service;
 mod settings;
 mod stack;
 mod swarm;
+mod swarm_backup;
 mod time;
 mod top;
 mod tunnel;
@@ -121,9 +122,13 @@ pub enum Command {
     ///
     /// A named local volume has a home: the node that has its data. Its tasks run there, or wait.
     Volume(Group<volume::VolumeCommand>),
+    /// Back up and restore volumes, files and the whole swarm, and see what is protected
+    #[command(after_help = backup::EXAMPLES)]
+    Backup(Box<Group<backup::BackupCommand>>),
     /// Manage the place to which volumes and the swarm's state are backed up
     ///
-    /// A swarm has one target: a folder, an S3 bucket or an SFTP server. Each volume has a restic repository in it.
+    /// A target is a folder, an S3 bucket or an SFTP server. Each volume has a restic repository in it.
+    #[command(hide = true)]
     BackupTarget(Group<backup_target::TargetCommand>),
     /// Manage the built-in proxy for HTTP and HTTPS
     ///
@@ -164,6 +169,7 @@ impl Command {
             Self::Quota(group) => quota::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
             Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
+            Self::Backup(group) => Box::pin(backup::run(group.daemon, group.command)).await?,
             Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,
             Self::Proxy(it) => proxy::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::DialStdio(daemon) => tunnel::dial_stdio(&daemon).await?,

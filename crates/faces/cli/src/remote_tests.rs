@@ -56,7 +56,7 @@ fn answer(stream: TcpStream, requests: &mpsc::Sender<String>) {
         "POST /skep/join-tokens" => r#"{"ID":"a","Token":"SWMTKN-2-x"}"#,
         "GET /skep/join-tokens" => "[]",
         "GET /skep/backup" => "{\"cluster_id\":\"c\",\"index\":7,\"sealed_with\":null}\n",
-        "POST /skep/restore?force=false" => r#""node""#,
+        "POST /skep/restore?force=false&production=false" => r#""node""#,
         _ => "{}",
     };
     requests.send(request).unwrap();
@@ -90,6 +90,9 @@ fn swarm_backup_and_restore_take_a_tcp_host() {
     let written = std::fs::read_to_string(&file).unwrap();
     assert!(written.contains(r#""index":7"#), "{written}");
     std::fs::write(&file, "").unwrap();
-    assert_eq!(requests(&["swarm", "restore", name]), ["POST /skep/restore?force=false"]);
+    assert_eq!(
+        requests(&["swarm", "restore", name]),
+        ["POST /skep/restore?force=false&production=false", "GET /skep/recovery"]
+    );
     std::fs::remove_file(&file).unwrap();
 }

@@ -124,6 +124,12 @@ pub enum StackCommand {
         /// After a failure, also roll back services whose other version has run on a volume
         #[arg(long, conflicts_with = "dry_run")]
         rollback_writers: bool,
+        /// Also return the protected volumes to the backup that the next deploy took; later writes are set aside
+        #[arg(long)]
+        with_data: bool,
+        /// Do not ask before the data is replaced
+        #[arg(short, long, requires = "with_data")]
+        force: bool,
         /// Refuse the rollback if the stack has changed since the plan that printed this basis
         #[arg(long, value_parser = NonEmptyStringValueParser::new())]
         basis: Option<String>,
@@ -190,7 +196,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
             let diff: StackDiff = api.get(&format!("{}/diff{range}", stack.path())).await?;
             format.report_lines(&diff, &diff_lines(&stack.name, &diff))?;
         }
-        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, basis, leave, wait } => {
+        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, with_data, force, basis, leave, wait } => {
             // The default is fixed first, so that a repeated request cannot mean another revision.
             let revision = match revision {
                 None => Some(api.get::<StackDetail>(&stack.path()).await?.rollback_to).filter(|number| *number > 0),
@@ -201,9 +207,16 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
             }
             let mut parameters = vec![("to", number(revision))];
             parameters.extend(leave.parameters());
+            parameters.extend(with_data.then(|| ("with-data", "1".to_owned())));
             parameters.extend(rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
-            let change =
-                Change { stack: stack.name, routes: ["rollback/plan", "rollback"], parameters, ..Change::default() };
+            let change = Change {
+                stack: stack.name,
+                routes: ["rollback/plan", "rollback"],
+                parameters,
+                replaces_data: with_data,
+                asks: with_data && !force,
+                ..Change::default()
+            };
             return match dry_run {
                 true => change.show_plan(api, &Format::for_people()).await,
                 false => Box::pin(change.carry_out(api, basis.as_deref(), wait)).await,

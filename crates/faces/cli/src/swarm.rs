@@ -6,10 +6,10 @@ use skep_api::join_token::{CreateRequest, Created, JoinToken};
 use skep_api::swarm::SwarmInfo;
 
 use crate::api::{Api, decode};
-use crate::backup::BackupCommand;
 use crate::complete;
 use crate::context::Daemon;
 use crate::format::List;
+use crate::swarm_backup::BackupCommand;
 use crate::time::seconds;
 use crate::upgrade::Upgrade;
 
@@ -64,7 +64,7 @@ pub(crate) async fn run(mut daemon: Daemon, command: SwarmCommand) -> anyhow::Re
         SwarmCommand::Backup(command) => {
             // Scripts from the first release mean this host, and a restore must never reach another swarm by accident.
             daemon.context.get_or_insert_with(|| "default".to_owned());
-            crate::backup::run(&Api::of(&daemon)?, command).await
+            crate::swarm_backup::run(&Api::of(&daemon)?, command).await
         }
     }
 }

@@ -64,31 +64,11 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Back volumes up now, at one moment
-    ///
-    /// The data is uploaded while the tasks run. They are frozen only while the files that changed meanwhile are
-    /// copied, unless a label names another method (skep.backup.hook, skep.backup.consistency). Other volumes of the
-    /// same tasks are backed up, too. The exit code is 0 only if all were saved. Interrupting this command does not end
-    /// the backup; `skep volume cancel` does. `skep backup-target set` chooses the place and the schedule.
-    #[command(after_help = "Examples:
-  skep volume backup shop_data
-  skep volume backup --stack shop")]
+    /// Back volumes up now; the same as `skep backup now`
     Backup(BackupArgs),
-    /// List the snapshots in the backup target, oldest first
-    ///
-    /// A snapshot's consistency is paused (the files of one instant, as after a power failure), hook (the output of a
-    /// command such as pg_dump) or live (files that may be of different instants).
+    /// List the snapshots in the backup target; the same as `skep backup ls`
     Snapshots(SnapshotsArgs),
-    /// Restore volumes from the backup target, in place or under a new name
-    ///
-    /// The command says what it would replace, and asks. The snapshot is downloaded beside the present data while the
-    /// tasks run. Then they are stopped, and start on the restored data. The replaced data is kept for a day. After a
-    /// failure the present data stays in use. Interrupting this command does not end the restore; `skep volume cancel`
-    /// does.
-    #[command(after_help = "Examples:
-  skep volume restore shop_data                                   the newest snapshot, in place
-  skep volume restore shop_data --snapshot 4f2a91c0 --as monday   an older one, as a new volume
-  skep volume restore --stack shop                                all volumes of a stack")]
+    /// Restore volumes from the backup target; the same as `skep backup restore`
     Restore(RestoreArgs),
     Import(import::ImportArgs),
     Export(export::ExportArgs),
@@ -255,7 +235,7 @@ pub(crate) async fn drain_preview(api: &Api, node: &str) -> anyhow::Result<Drain
     api.get(&format!("/skep/drain-preview/{}", escaped(node))).await
 }
 
-async fn post(api: &Api, volume: &str, verb: &str, body: &impl Serialize) -> anyhow::Result<Effect> {
+pub(crate) async fn post(api: &Api, volume: &str, verb: &str, body: &impl Serialize) -> anyhow::Result<Effect> {
     decode(&api.post(&format!("{}/{verb}", path(volume)), body).await?)
 }
 

@@ -184,11 +184,19 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await look("restore");
   await confirm();
   await soon("docker exec notes.1 cat /data/note", "saved");
+  sh("docker exec notes.1 rm /data/note");
+  await press(`Files of notes in ${sh("skep backup ls -q notes")}`);
+  await look("snapshot-files");
+  await press("Restore note");
+  await confirm({}, "returns to snapshot");
+  await confirm();
+  await soon("docker exec notes.1 cat /data/note", "saved");
   await open("Backups");
+  await sees(/notesvolumeprotected@yearly/, "tr");
   await sees(/restorenotesdone/, "tr");
   await look("backups");
   // The target is in use until the test restore of the swarm's state has ended.
-  await soon("skep backup-target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
+  await soon("skep backup target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
   await press("Remove the target");
   await confirm();
   await sees("Nothing is backed up");

@@ -45,6 +45,8 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::volume_transfers::routes,
         routes::backup_target::routes,
         routes::backup_runs::routes,
+        routes::backup_files::routes,
+        routes::protection::routes,
         routes::proxy::routes,
         routes::doctor::routes,
         routes::join_tokens::routes,

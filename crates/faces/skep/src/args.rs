@@ -207,7 +207,6 @@ mod tests {
             assert!(is_valid(line), "{line}");
         }
         for line in [
-            "volume backup",
             "volume backup data --all",
             "volume restore --force",
             "volume restore data --as=",

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -12,6 +13,8 @@ use skep_os::locked;
 
 use crate::cipher::sha256;
 use crate::error::{Error, ErrorKind, Result};
+use crate::file_cache::FileCache;
+use crate::limits::LONGEST_OUTAGE;
 use crate::store::{DRAFTS, Store};
 use crate::tree_cache::TreeCache;
 use crate::watch::Watch;
@@ -29,6 +32,7 @@ pub(crate) struct Backend {
     /// The snapshot of the job's last pass. It stays in memory, as the parent of the next pass.
     provisional: Mutex<Option<(Id, Bytes)>>,
     trees: TreeCache,
+    files: FileCache,
 }
 
 impl Backend {
@@ -42,6 +46,7 @@ impl Backend {
             last_read_error: Mutex::default(),
             provisional: Mutex::default(),
             trees: TreeCache::default(),
+            files: FileCache::default(),
         }
     }
 
@@ -57,7 +62,7 @@ impl Backend {
     pub(crate) fn ids(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
         self.watch.step()?;
         if kind == FileType::Config {
-            let config = self.store.read(&self.path(kind, &Id::default()), None)?;
+            let config = self.read(kind, &Id::default(), None)?;
             return Ok(config.map(|config| (Id::default(), config.len() as u32)).into_iter().collect());
         }
         let files = self.store.files(&format!("{}/{}", self.name, kind.dirname()))?;
@@ -67,12 +72,22 @@ impl Backend {
     pub(crate) fn get(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Bytes> {
         self.watch.step()?;
         let path = self.path(kind, id);
-        let data =
-            self.store.read(&path, range.clone())?.ok_or_else(|| Error::damaged(format!("{path} is missing")))?;
+        let data = self.read(kind, id, range.clone())?.ok_or_else(|| Error::damaged(format!("{path} is missing")))?;
         if range.is_some_and(|range| range.end - range.start != data.len() as u64) {
             return Err(Error::damaged(format!("{path} is too short")));
         }
         Ok(data)
+    }
+
+    fn read(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        if range.is_some() {
+            return self.store.read(&self.path(kind, id), range);
+        }
+        if let Some(content) = self.files.get(kind, id) {
+            return Ok(Some(content));
+        }
+        let content = self.store.read(&self.path(kind, id), None)?;
+        Ok(content.inspect(|content| self.files.keep(kind, id, std::slice::from_ref(content))))
     }
 
     fn get_trees(&self, id: &Id, range: Range<u64>) -> Result<Bytes> {
@@ -104,12 +119,21 @@ impl Backend {
                 _ => {}
             }
         }
-        self.store.write(&self.path(kind, id), parts).map_err(|error| self.watch.fail(error))
+        self.store.write(&self.path(kind, id), parts).map_err(|error| self.watch.fail(error))?;
+        self.files.keep(kind, id, parts);
+        Ok(())
     }
 
+    /// Checks the lock before each try, so that no removal arrives after an outage has let the lock expire.
     pub(crate) fn delete(&self, kind: FileType, id: &Id) -> Result<()> {
-        self.check_may_change()?;
-        self.store.remove(&self.path(kind, id)).map_err(|error| self.watch.fail(error))
+        let began = Instant::now();
+        loop {
+            self.check_may_change()?;
+            match self.store.try_to_remove(&self.path(kind, id)) {
+                Err(error) if error.kind.is_temporary() && began.elapsed() < LONGEST_OUTAGE => {}
+                result => return result.map_err(|error| self.watch.fail(error)),
+            }
+        }
     }
 
     /// Removes the packs of a failed job that no index names, so that the job does not leave the target full.
@@ -197,12 +221,17 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     /// Holds snapshots back. rustic_core writes one even if it has skipped files, so `backup.rs` writes the real one.
-    fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
+    fn write_bytes(&self, kind: FileType, id: &Id, is_tree: bool, content: BytesList) -> RusticResult<()> {
         if kind == FileType::Snapshot {
             *locked(&self.provisional) = Some((*id, content.slice().concat().into()));
             return Ok(());
         }
-        self.put(kind, id, content.slice()).map_err(to_rustic)
+        self.put(kind, id, content.slice()).map_err(to_rustic)?;
+        // The next pass reads them as its parent.
+        if is_tree && kind == FileType::Pack {
+            self.trees.get(id, || Ok(content.slice().concat().into())).map_err(to_rustic)?;
+        }
+        Ok(())
     }
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {

@@ -18,6 +18,7 @@ use crate::scratch::Scratch;
 use crate::snapshot::{self, Archived, DATA_FOLDER};
 use crate::store::Store;
 use crate::volume::Volume;
+use crate::walk::Scope;
 use crate::{hook, paused};
 
 pub(crate) fn save(
@@ -31,14 +32,14 @@ pub(crate) fn save(
     let writer = Writer { store, repository, backup, context };
     match &backup.source {
         Source::Paused { folder, scratch } => {
-            let volume = Volume::open(folder, &context.watch)?;
+            let volume = Volume::open(folder, Scope::of(&backup.details, folder), &context.watch)?;
             let scratch = Scratch::beside(folder, scratch)?;
             let save = |session: &Session| paused::save(session, volume, scratch, input, context);
             writer.write(Consistency::Paused, Box::new(save))
         }
         Source::Live { folder, moment } => {
             snapshot::check_moment(*moment)?;
-            let volume = Volume::open(folder, &context.watch)?;
+            let volume = Volume::open(folder, Scope::of(&backup.details, folder), &context.watch)?;
             let save = |session: &Session| Ok((context.in_background(|| save_live(session, volume))?, *moment));
             writer.write(Consistency::Live, Box::new(save))
         }
@@ -80,7 +81,17 @@ impl Writer<'_> {
         let session = Session::open_for_backup(self.store, self.repository, watch)?;
         let lock = Lock::take(&session, Access::Shared)?;
         let saved = save_data(&session).and_then(|(archived, moment)| {
-            let mut file = snapshot::complete(archived, self.backup, consistency, moment)?;
+            let mut backup = self.backup.clone();
+            // The leader knows only the last snapshot with a wrong time.
+            if !backup.details.supersedes.is_empty() {
+                let later = session
+                    .snapshots()?
+                    .snapshots
+                    .into_iter()
+                    .filter(|it| it.moment > moment && it.details.swarm == self.backup.details.swarm);
+                backup.details.supersedes = later.map(|it| it.id).collect();
+            }
+            let mut file = snapshot::complete(archived, &backup, consistency, moment)?;
             lock.confirm()?;
             file.id = SnapshotId::default();
             let sealed = session.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;

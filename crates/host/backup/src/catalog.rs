@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use skep_model::backup::{RecoveryKey, Target};
+use skep_model::backup::{IMAGES, RecoveryKey, Target};
 use skep_os::locked;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -41,7 +41,11 @@ pub(crate) fn list(
     names: &[String],
     watch: &Watch,
 ) -> Result<Outcome> {
-    let names = if names.is_empty() { repositories(&**store)? } else { names.to_vec() };
+    let names = if names.is_empty() {
+        repositories(&**store)?.into_iter().filter(|name| name != IMAGES).collect()
+    } else {
+        names.to_vec()
+    };
     let readers = READERS.min(names.len());
     let waiting = Mutex::new(names.into_iter());
     let listings = Mutex::new(BTreeMap::new());

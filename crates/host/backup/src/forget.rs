@@ -3,12 +3,19 @@
 use rustic_core::{FileType, LimitOption, PruneOptions};
 use skep_model::backup::Retention;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::job::{Listing, Outcome, Phase};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
 
 pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep: &[String]) -> Result<Outcome> {
+    // An exclusive lock that cannot be removed would stop the next backup.
+    for folder in ["locks", "snapshots"] {
+        match session.backend.store.remove(&format!("{}/{folder}/probe", session.backend.name)) {
+            Err(error) if error.kind == ErrorKind::Denied => return Ok(Outcome::AppendOnly),
+            other => other?,
+        }
+    }
     let lock = Lock::take(session, Access::Exclusive)?;
     let Listing { mut snapshots, damaged } = session.snapshots()?;
     if let Some(id) = damaged.first() {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
 use skep_model::backup::{Credential, Details, RecoveryKey, Retention, Snapshot, Target};
+use skep_model::overview::SnapshotFile;
 
 use crate::error::{Error, Result};
 
@@ -31,6 +32,10 @@ pub enum Action {
     /// Restores into `folder`, which must not exist, if its disk has the room. The folder appears when it is whole,
     /// checked and synced. It becomes the folder that was backed up, or holds the hook's file.
     Restore { repository: Repository, snapshot: String, folder: PathBuf },
+    /// Like `Restore`, for one file or folder and the folders above it.
+    Extract { repository: Repository, snapshot: String, path: String, folder: PathBuf },
+    /// Lists a folder of a snapshot, or describes another entry. `path` is relative, and empty for the root.
+    Browse { repository: Repository, snapshot: String, path: String },
     /// Restores into `scratch`, which must not exist, and removes it. Without `scratch`, or if its disk has less than
     /// twice the room, all data is read and checked but not written.
     Verify { repository: Repository, snapshot: String, scratch: Option<PathBuf> },
@@ -108,6 +113,9 @@ pub struct Progress {
     pub bytes: u64,
     /// An estimate; `None` while it is being counted, and for a hook.
     pub total_bytes: Option<u64>,
+    /// True while a request to the target is being repeated.
+    #[serde(default)]
+    pub awaits_target: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +159,9 @@ pub enum Outcome {
         removed: Vec<String>,
         kept: Vec<Snapshot>,
     },
+    /// The target's credentials may not delete, so nothing was forgotten.
+    AppendOnly,
+    Entries(Vec<SnapshotFile>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,7 +180,10 @@ impl Job {
             Action::Init { .. } => format!("use {target} for backups"),
             Action::Catalog { .. } => format!("list the backups in {target}"),
             Action::Backup { repository, .. } => format!("back up {} to {target}", repository.name),
-            Action::Restore { repository, .. } => format!("restore {} from {target}", repository.name),
+            Action::Browse { repository, .. } => format!("list the files of {} in {target}", repository.name),
+            Action::Restore { repository, .. } | Action::Extract { repository, .. } => {
+                format!("restore {} from {target}", repository.name)
+            }
             Action::Verify { repository, .. } => format!("verify the backup of {} in {target}", repository.name),
             Action::Forget { repository, .. } => format!("remove old snapshots of {} in {target}", repository.name),
         }

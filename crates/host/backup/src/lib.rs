@@ -17,6 +17,7 @@ mod cipher;
 mod context;
 mod entry;
 mod error;
+mod file_cache;
 mod forget;
 mod input;
 mod job;

@@ -32,6 +32,9 @@ pub(crate) fn confine_process() {
     lower_limit(Resource::Data, MIN_MEMORY_LIMIT.max(skep_os::memory::total_bytes() / 4));
     // A failed allocation aborts the process, and its core file would hold the keys.
     lower_limit(Resource::Core, 0);
+    // A restore needs fewer requests if it can hold more files open.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     // At the memory limit, starting a thread panics. The default hook then deadlocks if its backtrace finds no memory,
     // and rustic_core's other threads may wait for the lost one.
     std::panic::set_hook(Box::new(|panic| {

@@ -22,10 +22,14 @@ const REFRESH_PERIOD: Duration = Duration::from_mins(5);
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
 /// Age at which a job gives up its own lock. The rest is a margin for clocks and for requests that are repeated.
 const TRUSTED_FOR: SignedDuration = SignedDuration::from_mins(15);
+/// The same three times for skep's exclusive locks. Such a lock stops every backup, so that of a dead host ends sooner.
+const LEASE_REFRESH: Duration = Duration::from_secs(10);
+const LEASE: SignedDuration = SignedDuration::from_secs(100);
+const LEASE_TRUSTED_FOR: SignedDuration = SignedDuration::from_secs(45);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Like `Shared`, for a job that can do without its lock.
+    /// The job writes no lock, and only notes those of others.
     Reading,
     Shared,
     Exclusive,
@@ -44,6 +48,9 @@ struct LockFile {
     /// The boot and the PID namespace in which `pid` is valid. restic's locks lack it.
     #[serde(default)]
     skep_processes: Option<String>,
+    /// True if its holder stops within [`LEASE`] unless it has refreshed it.
+    #[serde(default)]
+    skep_lease: bool,
 }
 
 impl LockFile {
@@ -56,6 +63,7 @@ impl LockFile {
             username: "skep".to_owned(),
             pid: rustix::process::getpid().as_raw_pid(),
             skep_processes: process_space(),
+            skep_lease: access == Access::Exclusive,
         }
     }
 
@@ -70,6 +78,11 @@ impl LockFile {
 fn process_space() -> Option<String> {
     let namespace = std::fs::read_link("/proc/self/ns/pid").ok()?;
     Some(format!("{} {}", skep_os::boot::of_kernel(), namespace.display()))
+}
+
+/// Looks for a prune that runs beside a restore, so that missing data is not taken for damage.
+pub(crate) fn note_prunes(session: &Session) {
+    let _ = Holder::new(session, Access::Reading).yield_to_others();
 }
 
 /// A lock that is refreshed until it is dropped.
@@ -87,18 +100,11 @@ struct Holder {
 
 impl Lock {
     pub(crate) fn take(session: &Session, access: Access) -> Result<Self> {
-        Self::take_with_period(session, access, REFRESH_PERIOD)
-    }
-
-    /// Takes a shared lock if possible. A restore must also work on a target that is full, read-only or locked by a
-    /// dead host. A prune that does run can remove data, but cannot change it.
-    pub(crate) fn take_for_reading(session: &Session) -> Option<Self> {
-        let lock = Self::take(session, Access::Reading).ok();
-        if lock.is_none() {
-            // This only notes a conflict.
-            let _ = Holder::new(session, Access::Reading).yield_to_others();
-        }
-        lock
+        Self::take_with_period(
+            session,
+            access,
+            if access == Access::Exclusive { LEASE_REFRESH } else { REFRESH_PERIOD },
+        )
     }
 
     fn take_with_period(session: &Session, access: Access, period: Duration) -> Result<Self> {
@@ -152,13 +158,10 @@ impl Holder {
         let file = LockFile::new(self.access);
         let sealed = self.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let path = format!("{}/{}", self.folder(), hex::encode(sha256(&sealed)));
-        match self.access {
-            Access::Reading => self.backend.store.try_to_write(&path, &[sealed.into()])?,
-            Access::Shared | Access::Exclusive => self.backend.store.write(&path, &[sealed.into()])?,
-        }
+        self.backend.store.write(&path, &[sealed.into()])?;
         // A refresh that took too long must not revive the lock.
         self.backend.check_lock()?;
-        self.backend.set_locked_until(file.time + TRUSTED_FOR);
+        self.backend.set_locked_until(file.time + if file.skep_lease { LEASE_TRUSTED_FOR } else { TRUSTED_FOR });
         Ok(path)
     }
 
@@ -183,13 +186,26 @@ impl Holder {
         // A lock that vanishes may have been refreshed under a new name, so the folder is listed again.
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
-            for entry in store.files(&self.folder())? {
+            let entries = store.files(&self.folder())?;
+            // Ages are by the target's clock, not by those of the hosts. A reader has no lock to tell the time.
+            let own = entries.iter().filter(|entry| self.access == Access::Reading || seen[0].ends_with(&entry.name));
+            let now = own.filter_map(|entry| entry.written).max();
+            for entry in entries {
+                let age =
+                    now.zip(entry.written).map(|(now, written)| SignedDuration::from_secs(now.saturating_sub(written)));
                 let path = format!("{}/{}", self.folder(), entry.name);
                 if seen.contains(&path) {
                     continue;
                 }
+                // With keys that cannot delete, every backup leaves a lock. Reading them all would take ever longer.
+                if age.is_some_and(|age| age > STALE_AFTER) {
+                    if self.access == Access::Exclusive {
+                        let _ = store.try_to_remove(&path);
+                    }
+                    continue;
+                }
                 match store.read(&path, None)? {
-                    Some(sealed) => self.yield_to(&path, &sealed)?,
+                    Some(sealed) => self.yield_to(&path, &sealed, age)?,
                     None => has_changed = true,
                 }
                 seen.push(path);
@@ -198,13 +214,14 @@ impl Holder {
         Ok(())
     }
 
-    fn yield_to(&self, path: &str, sealed: &[u8]) -> Result<()> {
+    fn yield_to(&self, path: &str, sealed: &[u8], age: Option<SignedDuration>) -> Result<()> {
         // An unreadable lock is still being written, and its owner will see ours.
         let other = self.cipher.open_json(sealed).and_then(|json| serde_json::from_slice::<LockFile>(&json).ok());
         let Some(other) = other else { return Ok(()) };
-        if other.is_stale() {
-            // A read-only target keeps it.
-            let _ = self.backend.store.try_to_remove(path);
+        if other.is_stale() || (other.skep_lease && age.is_some_and(|age| age > LEASE)) {
+            if self.access != Access::Reading {
+                let _ = self.backend.store.try_to_remove(path);
+            }
         } else if other.exclusive || self.access == Access::Exclusive {
             let LockFile { pid, hostname, time, .. } = other;
             let conflict = format!("process {pid} on {hostname} locked it at {time:.0}");
@@ -259,7 +276,7 @@ mod tests {
     fn a_reader_goes_on_beside_an_exclusive_lock_and_is_repeated_if_it_misses_data() {
         let (_folder, session) = session();
         let _exclusive = Lock::take(&session, Access::Exclusive).unwrap();
-        assert!(Lock::take_for_reading(&session).is_some());
+        note_prunes(&session);
         assert_eq!(session.backend.watch.check(), Ok(()));
         assert_eq!(session.backend.watch.fail(Error::damaged("a pack is missing")).kind, ErrorKind::Locked);
     }
@@ -281,6 +298,23 @@ mod tests {
         assert!(!blocks(LockFile { pid: i32::MAX, ..ours() }));
         assert!(blocks(LockFile { pid: i32::MAX, skep_processes: None, ..ours() }));
         assert!(blocks(LockFile { pid: i32::MAX, skep_processes: Some("another host".to_owned()), ..ours() }));
+    }
+
+    #[test]
+    fn the_lease_of_a_dead_host_ends_by_the_clock_of_the_target() {
+        let (folder, session) = session();
+        let blocks = |skep_lease: bool, seconds: u64| {
+            let file = LockFile { skep_lease, skep_processes: None, ..LockFile::new(Access::Exclusive) };
+            let path = folder.path().join("db/locks/other");
+            let sealed = session.cipher.seal(&serde_json::to_vec(&file).unwrap()).unwrap();
+            session.backend.store.write("db/locks/other", &[sealed.into()]).unwrap();
+            let written = path.metadata().unwrap().modified().unwrap() - Duration::from_secs(seconds);
+            std::fs::File::open(path).unwrap().set_modified(written).unwrap();
+            refusal(&session, Access::Shared).is_some()
+        };
+        assert!(blocks(true, 50));
+        assert!(!blocks(true, 110));
+        assert!(blocks(false, 110), "restic refreshes its lock every five minutes");
     }
 
     #[test]

@@ -109,10 +109,12 @@ fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
     let watch = &context.watch;
     let patience = match job.action {
         Action::Init { .. } => store::Patience::NEW_TARGET,
-        Action::Catalog { .. } => store::Patience::LISTING,
-        Action::Backup { .. } | Action::Restore { .. } | Action::Verify { .. } | Action::Forget { .. } => {
-            store::Patience::JOB
-        }
+        Action::Catalog { .. } | Action::Browse { .. } => store::Patience::LISTING,
+        Action::Backup { .. }
+        | Action::Restore { .. }
+        | Action::Extract { .. }
+        | Action::Verify { .. }
+        | Action::Forget { .. } => store::Patience::JOB,
     };
     let store = context.in_background(|| store::connect(&job.target, patience, watch))?;
     let open = |repository| Session::open(store.clone(), repository, watch);
@@ -124,6 +126,12 @@ fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
         Action::Backup { repository, backup } => backup::save(store.clone(), repository, backup, input, context),
         Action::Restore { repository, snapshot, folder } => {
             context.in_background(|| restore::restore(&open(repository)?, snapshot, folder))
+        }
+        Action::Extract { repository, snapshot, path, folder } => {
+            context.in_background(|| restore::extract(&open(repository)?, snapshot, path, folder))
+        }
+        Action::Browse { repository, snapshot, path } => {
+            context.in_background(|| restore::browse(&open(repository)?, snapshot, path))
         }
         Action::Verify { repository, snapshot, scratch } => {
             context.in_background(|| restore::verify(&open(repository)?, snapshot, scratch.as_deref()))

@@ -17,8 +17,8 @@ use crate::snapshot;
 use crate::store::{Store, check_repository_name, has_repository};
 use crate::watch::Watch;
 
-/// Size of data packs. About six are in memory during a backup, and rustic_core's own begin at 32 MiB and grow.
-const PACK_SIZE: &str = "8 MiB";
+/// restic's size of data packs. About six are in memory in a backup, and rustic_core's own begin at 32 MiB and grow.
+const PACK_SIZE: &str = "16 MiB";
 
 pub(crate) struct Session {
     pub(crate) backend: Arc<Backend>,

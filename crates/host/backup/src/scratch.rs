@@ -86,7 +86,9 @@ pub(crate) fn remove_leftovers(action: &Action) {
         {
             drop(Scratch::beside(folder, scratch));
         }
-        Action::Restore { folder, .. } | Action::Verify { scratch: Some(folder), .. } => {
+        Action::Restore { folder, .. }
+        | Action::Extract { folder, .. }
+        | Action::Verify { scratch: Some(folder), .. } => {
             drop(staging_path(folder).ok().filter(|path| path.exists()).map(|path| Scratch::create(&path)));
         }
         _ => {}

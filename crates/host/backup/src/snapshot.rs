@@ -1,9 +1,11 @@
 //! The places in restic's snapshot file that hold what skep records. Every later release must read them.
 
+use std::collections::BTreeMap;
+
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
-use skep_model::backup::{Consistency, Details, Snapshot};
+use skep_model::backup::{Consistency, Details, SavedImage, Snapshot};
 use skep_model::{Labels, Timestamp};
 
 use crate::error::{Error, Result};
@@ -31,6 +33,20 @@ struct Description {
     stack_volumes: Vec<String>,
     /// Disk space that the files took. The summary's size also counts holes, and each name of a file.
     disk_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    supersedes: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_extra: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    folder: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_file: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    images: Vec<SavedImage>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unsaved_images: BTreeMap<String, String>,
 }
 
 impl Description {
@@ -40,9 +56,38 @@ impl Description {
 }
 
 fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
-    let Details { swarm, labels, stack, revision, companions, stack_volumes } = details.clone();
-    serde_json::to_string(&Description { swarm, labels, stack, revision, companions, stack_volumes, disk_bytes })
-        .map_err(Error::internal)
+    let Details {
+        swarm,
+        labels,
+        stack,
+        revision,
+        companions,
+        stack_volumes,
+        supersedes,
+        is_extra,
+        folder,
+        is_file,
+        ancestors,
+        images,
+        unsaved_images,
+    } = details.clone();
+    serde_json::to_string(&Description {
+        swarm,
+        labels,
+        stack,
+        revision,
+        companions,
+        stack_volumes,
+        supersedes,
+        is_extra,
+        folder,
+        is_file,
+        ancestors,
+        images,
+        unsaved_images,
+        disk_bytes,
+    })
+    .map_err(Error::internal)
 }
 
 fn tag(consistency: Consistency) -> &'static str {
@@ -89,15 +134,43 @@ pub(crate) fn complete(
 
 pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
     let kinds = [Consistency::Hook, Consistency::Paused, Consistency::Live];
-    let Description { swarm, labels, stack, revision, companions, stack_volumes, disk_bytes: _ } =
-        Description::of(file);
+    let Description {
+        swarm,
+        labels,
+        stack,
+        revision,
+        companions,
+        stack_volumes,
+        supersedes,
+        is_extra,
+        folder,
+        is_file,
+        ancestors,
+        images,
+        unsaved_images,
+        disk_bytes: _,
+    } = Description::of(file);
     let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
     Snapshot {
         id: file.id.to_hex().to_string(),
         moment: Timestamp(nanoseconds as i64),
         host: file.hostname.clone(),
         consistency: kinds.into_iter().find(|kind| file.tags.contains(tag(*kind))),
-        details: Details { swarm, labels, stack, revision, companions, stack_volumes },
+        details: Details {
+            swarm,
+            labels,
+            stack,
+            revision,
+            companions,
+            stack_volumes,
+            supersedes,
+            is_extra,
+            folder,
+            is_file,
+            ancestors,
+            images,
+            unsaved_images,
+        },
         files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
         bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
     }

@@ -12,7 +12,7 @@ use skep_mirror::ChangeTimes;
 use crate::archive::Item;
 use crate::entry::{Entry, timestamp};
 use crate::error::{Error, Result};
-use crate::walk::{Found, Stat, Walk, Writers, has_vanished, path_of, unreadable};
+use crate::walk::{Found, Scope, Stat, Walk, Writers, has_vanished, path_of, unreadable};
 use crate::watch::Watch;
 
 const READ_BUFFER_BYTES: u64 = 128 << 10;
@@ -22,16 +22,19 @@ pub(crate) struct Volume {
     root: Arc<OwnedFd>,
     location: PathBuf,
     times: ChangeTimes,
+    scope: Scope,
     watch: Watch,
 }
 
 impl Volume {
-    pub(crate) fn open(location: &Path, watch: &Watch) -> Result<Self> {
+    pub(crate) fn open(location: &Path, scope: Scope, watch: &Watch) -> Result<Self> {
+        let location = location.parent().filter(|_| matches!(scope, Scope::File(_))).unwrap_or(location);
         let open = || {
             let root = rustix::fs::open(location, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
             Ok(Self {
                 times: ChangeTimes::of(&root)?,
                 root: Arc::new(root),
+                scope,
                 location: location.to_owned(),
                 watch: watch.clone(),
             })
@@ -50,7 +53,7 @@ impl Volume {
     }
 
     pub(crate) fn walk(&self, writers: Writers) -> Walk {
-        Walk::new(self.root.clone(), &self.location, writers, &self.watch)
+        Walk::new(self.root.clone(), &self.location, writers, self.scope.clone(), &self.watch)
     }
 
     /// Returns true if the inode was last changed well before the last sync, so that its next change will show.

@@ -3,7 +3,7 @@
 //! A container can swap a folder for a link during the walk. So each entry is named relative to its open folder, and no
 //! link is followed.
 
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::{CStr, CString, OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, StatxFlags, makedev, openat};
 use serde::{Deserialize, Serialize};
+use skep_model::backup::{ASIDE_PREFIX, Details};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::watch::Watch;
@@ -98,12 +99,41 @@ pub(crate) enum Writers {
     Frozen,
 }
 
+/// The entries of the root that belong to a backup.
+#[derive(Clone, Debug)]
+pub(crate) enum Scope {
+    All,
+    /// A folder of the host, without the copies that restores have set aside in it.
+    Folder,
+    /// A single file of the host.
+    File(OsString),
+}
+
+impl Scope {
+    pub(crate) fn of(details: &Details, path: &Path) -> Self {
+        match path.file_name() {
+            Some(name) if details.is_file => Self::File(name.to_owned()),
+            _ if details.folder.is_some() => Self::Folder,
+            _ => Self::All,
+        }
+    }
+
+    fn has(&self, name: &CStr) -> bool {
+        match self {
+            Self::All => true,
+            Self::Folder => !name.to_bytes().starts_with(ASIDE_PREFIX.as_bytes()),
+            Self::File(only) => only.as_bytes() == name.to_bytes(),
+        }
+    }
+}
+
 /// The entries in the order of [`Path`]: each folder before its content, which is sorted by name. Sockets are left out,
 /// since no restore can bring them back.
 pub(crate) struct Walk {
     /// The root's path, for errors.
     location: PathBuf,
     writers: Writers,
+    scope: Scope,
     levels: Vec<Level>,
     watch: Watch,
 }
@@ -115,9 +145,9 @@ struct Level {
 }
 
 impl Walk {
-    pub(crate) fn new(root: Arc<OwnedFd>, location: &Path, writers: Writers, watch: &Watch) -> Self {
+    pub(crate) fn new(root: Arc<OwnedFd>, location: &Path, writers: Writers, scope: Scope, watch: &Watch) -> Self {
         let above = Level { folder: root, path: PathBuf::new(), names: vec![c".".to_owned()].into_iter() };
-        Self { location: location.to_owned(), writers, levels: vec![above], watch: watch.clone() }
+        Self { location: location.to_owned(), writers, scope, levels: vec![above], watch: watch.clone() }
     }
 
     fn visit(&mut self, mut folder: Arc<OwnedFd>, mut name: CString, path: &Path) -> io::Result<Option<Found>> {
@@ -132,7 +162,9 @@ impl Walk {
                 folder = Arc::new(openat(&folder, &name, flags, Mode::empty())?);
                 name = c".".to_owned();
                 stat = Stat::of(&folder)?.0;
-                let names = names_in(&folder)?.into_iter();
+                let mut names = names_in(&folder)?;
+                names.retain(|name| !path.as_os_str().is_empty() || self.scope.has(name));
+                let names = names.into_iter();
                 self.levels.push(Level { folder: folder.clone(), path: path.to_owned(), names });
             }
             _ => {}
@@ -207,7 +239,7 @@ mod tests {
             fs::write(folder.path().join(name), name).unwrap();
         }
         let root = Arc::new(File::open(folder.path().join("v")).unwrap().into());
-        let mut walk = Walk::new(root, Path::new("v"), writers, &Watch::default());
+        let mut walk = Walk::new(root, Path::new("v"), writers, Scope::All, &Watch::default());
         assert_eq!(walk.next().unwrap().unwrap().path, Path::new(""));
         (folder, walk)
     }

@@ -61,6 +61,11 @@ impl Watch {
         Ok(())
     }
 
+    /// Unlike [`Self::update`], this is no progress.
+    pub(crate) fn note_outage(&self, is_waiting: bool) {
+        locked(&self.0.progress).awaits_target = is_waiting;
+    }
+
     pub(crate) fn steps(&self) -> u64 {
         self.0.steps.load(Ordering::Relaxed)
     }

@@ -11,9 +11,9 @@ use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
-    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects, proxy,
-    quotas, resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, undo,
-    volumes, workload_owner,
+    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects,
+    protections, proxy, quotas, rehearsals, resources, restores, rollbacks, services, sessions, settings, stacks,
+    standbys, swarm, templates, undo, volumes, workload_owner,
 };
 use crate::request::Request;
 
@@ -88,8 +88,14 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::DiscardCopies { name, node, copy } => volumes::discard(request, name, node, copy.as_deref()),
         Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
         Intent::SetBackupTarget(wish) => backup_target::set(request, wish),
-        Intent::RemoveBackupTarget => backup_target::remove(request),
-        Intent::BackUp(selection) => backups::start(request, selection),
+        Intent::RemoveBackupTarget(slot) => backup_target::remove(request, *slot),
+        Intent::BackUp(selection) => backups::start(request, selection, false),
+        Intent::BackUpSmaller(selection) => backups::start(request, selection, true),
+        Intent::SetProtection(wish) => protections::set(request, wish),
+        Intent::ResumeRecovery { target, snapshot, is_production } => {
+            rehearsals::resume(request, target, snapshot, *is_production)
+        }
+        Intent::EndRehearsal => rehearsals::end(request),
         Intent::Restore(wish) => restores::start(request, wish),
         Intent::CompleteTransfer { transfer, plan, staged } => transfers::complete(request, transfer, plan, staged),
         Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
@@ -138,7 +144,9 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveNetwork { .. }
         | Intent::MoveVolume { .. }
         | Intent::CancelVolumeWork { .. }
-        | Intent::BackUp(_) => request.operator().map(drop),
+        | Intent::BackUp(_)
+        | Intent::BackUpSmaller(_)
+        | Intent::SetProtection(_) => request.operator().map(drop),
         _ if request.caller.role == Role::Admin => Ok(()),
         _ => Err(Denied::Forbidden("it needs the role admin".into())),
     }

@@ -18,6 +18,8 @@ pub struct Admitted {
 pub struct Reply {
     /// Id of the object that was created, if there is one.
     pub id: String,
+    /// Name of a backup's run for the second target, if there is one.
+    pub second_run: String,
     /// Text of the join token that was created, if there is one. The swarm stores only its digest.
     pub join_token: String,
     /// The recovery key that was made for a new backup target. No other reply has it.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{RecoveryKey, Snapshot, Target};
+use skep_model::backup::{RecoveryKey, Snapshot, Target, TargetSlot};
 use skep_model::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
@@ -73,7 +73,7 @@ pub enum Errand {
     /// Opens or creates the repository of the swarm's state, and writes to it: [`Facts::target_content`].
     ProbeTarget { target: Box<Target>, key: RecoveryKey },
     /// Adds a listing for each of these volumes to [`Facts::listings`]. Without names: for all in the target.
-    ListSnapshots(Vec<String>),
+    ListSnapshots(TargetSlot, Vec<String>),
 }
 
 /// The content that a probe has found in a backup target.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::access::Role;
+use skep_model::backup::{Target, TargetSlot};
 use skep_model::cluster::ClusterSpec;
 use skep_model::network::NetworkSpec;
 use skep_model::node::{self, NodeSpec};
@@ -88,8 +89,14 @@ pub enum Intent {
     CancelVolumeWork { name: String },
 
     SetBackupTarget(Box<TargetWish>),
-    RemoveBackupTarget,
+    RemoveBackupTarget(TargetSlot),
     BackUp(Selection),
+    /// A backup in which the dumps count even if they have shrunk.
+    BackUpSmaller(Selection),
+    SetProtection(Box<ProtectionWish>),
+    /// Tries the failed steps of a recovery again.
+    ResumeRecovery { target: Box<Target>, snapshot: String, is_production: bool },
+    EndRehearsal,
     Restore(Box<RestoreWish>),
     /// Ends an import, a copy or a rename. The plan's node has reported the new files as a copy with this marker.
     CompleteTransfer { transfer: Box<Transfer>, plan: Box<TransferPlan>, staged: Marker },
@@ -184,6 +191,10 @@ pub struct Consent {
     pub replace_files: Vec<String>,
     /// Volumes and folders of hosts whose data may go out of use.
     pub leave_data: Vec<String>,
+    /// The deploy takes no backup before it changes data.
+    pub no_backup: bool,
+    /// The rollback returns the protected volumes to their earlier data.
+    pub with_data: bool,
 }
 
 impl Deployment {
@@ -218,6 +229,7 @@ pub struct StackRollback {
 /// A backup target as the user wrote it. An empty text is not given.
 #[derive(Clone, Default)]
 pub struct TargetWish {
+    pub slot: TargetSlot,
     pub address: TargetAddress,
     /// A schedule, or `off`.
     pub schedule: String,
@@ -225,9 +237,25 @@ pub struct TargetWish {
     pub recovery_key: String,
 }
 
+/// A change of one volume's policy. An empty text is not given, and `default` stands for the target's.
+#[derive(Clone, Debug, Default)]
+pub struct ProtectionWish {
+    pub volume: String,
+    pub schedule: String,
+    pub retention: String,
+    pub standby: String,
+}
+
 /// A restore as the user asked for it. An empty text is not given.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RestoreWish {
+    pub slot: TargetSlot,
+    /// The beginning of the name of the swarm whose snapshots count, in place of this swarm's.
+    pub swarm: String,
+    /// One file or folder of the volume, in place of all.
+    pub path: String,
+    /// The command that loads a dump, in place of the label's.
+    pub load: String,
     pub selection: Selection,
     /// The beginning of a snapshot's id.
     pub snapshot: String,

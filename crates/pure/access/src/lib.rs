@@ -19,6 +19,7 @@ mod audit;
 mod caller;
 mod denied;
 mod facts;
+mod homeless;
 mod host_access;
 mod images;
 mod intent;
@@ -50,15 +51,18 @@ pub use facts::{
     Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, Meaning, MissingImage, NameQuery, NewJoinToken,
     SwarmKeys, TargetContent,
 };
+pub use homeless::{HomelessData, data_without_home};
 pub use images::ImageRights;
 pub use intent::{
-    BlobKind, Consent, Deployment, Intent, ObjectWrite, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot,
-    StackRollback, TargetWish,
+    BlobKind, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom, RestoreWish, RotateTokens,
+    SigningRoot, StackRollback, TargetWish,
 };
-pub use kinds::backup_target::NO_BACKUP_TARGET;
+pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
 pub use kinds::git;
 pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
 pub use kinds::quotas::quota_rows;
+pub use kinds::restores::recovery::{RecoveryChoice, StateChoice};
+pub use kinds::restores::{snapshot_path, snapshot_to_read, why_not_loadable};
 pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;

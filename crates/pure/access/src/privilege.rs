@@ -22,6 +22,7 @@ use skep_model::resource::ONLY;
 use skep_model::scheduling::{PodAffinity, Scheduling};
 use skep_model::service::{Mode, Protocol, PublishMode, ServiceSpec};
 use skep_model::task::{AppArmor, ContainerSpec, LogDriver, Mount, MountKind, Privileges, Seccomp};
+use skep_model::volume::mounts::wider_folders;
 use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
 use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId};
 use skep_routes::selection;
@@ -71,6 +72,8 @@ pub(crate) enum Privilege<'a> {
     },
     /// Routes count only as a whole: a part could lack the middleware that guards the rest.
     Routes(BTreeSet<(&'a str, &'a str)>),
+    /// Backups read it, and restores replace it.
+    Folder(&'a str),
     Replicas(u64),
     Priority(i32),
     PriorityClass(&'a str),
@@ -133,6 +136,7 @@ impl fmt::Display for Privilege<'_> {
             Self::Alias(alias) => write!(f, "the alias {alias}"),
             Self::Port { published, .. } => write!(f, "the published port {published}"),
             Self::Routes(_) => f.write_str("these routes"),
+            Self::Folder(path) => write!(f, "backups of the folder {path}"),
             Self::Replicas(count) => write!(f, "{count} replicas"),
             Self::Priority(number) => write!(f, "the priority {number}"),
             Self::PriorityClass(name) => write!(f, "the priority class {name}"),
@@ -199,6 +203,7 @@ impl<'a> Boundary<'a> {
         found.extend(self.setup_privileges(spec).into_iter().map(placed));
         found.extend(self.network_privileges(spec));
         found.extend(port_privileges(spec));
+        found.extend(wider_folders(spec).map(Privilege::Folder));
         found.extend(scheduling.into_iter().flat_map(|rules| self.scheduling_privileges(rules)));
         let routes = BTreeSet::from_iter(selection::route_definitions(spec));
         found.extend((!routes.is_empty()).then_some(Privilege::Routes(routes)));

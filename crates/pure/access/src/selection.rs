@@ -8,11 +8,12 @@ use skep_model::names::is_volume_name;
 
 const MAX_STACK_BYTES: usize = 255;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Selection {
     /// Names of volumes, or [`SWARM_STATE`].
     Volumes(BTreeSet<String>),
     Stack(String),
+    #[default]
     All,
 }
 

@@ -1,6 +1,7 @@
 //! Decides which snapshots a caller may list. An operator sees those that were made of the role's stacks.
 
-use skep_model::backup::{SWARM_STATE, Snapshot};
+use skep_model::Timestamp;
+use skep_model::backup::{SWARM_STATE, Snapshot, TargetSlot};
 use skep_store::View;
 
 use crate::caller::Caller;
@@ -33,7 +34,7 @@ impl<'a> SnapshotQuery<'a> {
         if let Some(operator) = &operator {
             operator.may_select(selection).map_err(Denied::Forbidden)?;
         }
-        backup_target::find(view)?;
+        backup_target::find(view, TargetSlot::First)?;
         Ok(Self { selection, operator })
     }
 
@@ -70,6 +71,15 @@ impl<'a> SnapshotQuery<'a> {
 }
 
 impl Listing {
+    /// Returns a sentence if a snapshot is dated in the future. It may be this host's clock that is wrong.
+    pub(crate) fn misdated(&self, now: Timestamp) -> Option<String> {
+        let last = self.snapshots.iter().rfind(|snapshot| snapshot.is_from_future(now))?;
+        let (id, name, moment) = (last.short_id(), &self.name, last.moment.whole_seconds());
+        Some(format!(
+            "Snapshot {id} of {name} is dated {moment}, in the future, so only its id chooses it. Check the clocks."
+        ))
+    }
+
     /// Returns a sentence if the listing lacks some of the repository's snapshots.
     pub(crate) fn trouble(&self) -> Option<String> {
         let name = &self.name;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use skep_model::NodeId;
 use skep_model::backup::Policy;
 use skep_model::backup::policy::LABELS;
+use skep_model::resource::Stored;
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::task::{Mount, MountKind, Task};
 use skep_model::volume::mounts::{self, HomedMount};
@@ -32,6 +33,7 @@ pub(crate) fn sets_of(view: &View, service: &Service) -> Vec<BTreeSet<String>> {
         let labels = mount.volume.as_ref().map(|volume| volume.labels.clone()).unwrap_or_default();
         vec![HomedMount {
             name: mount.source.clone(),
+            target: mount.target.clone(),
             is_written: !mount.read_only,
             is_common: false,
             folder: None,
@@ -77,18 +79,26 @@ pub(crate) fn may_follow_policy(mount: &Mount) -> bool {
     asks_for_plain_volume(mount) && !mount.source.is_empty() && !mount.read_only && !is_node_scoped
 }
 
-/// Returns the volumes that a label leaves out of backups, unless they are named.
+/// Returns the mounts with which a service writes to volumes that have a home.
+pub(crate) fn written_mounts(view: &View, service: &Service) -> Vec<HomedMount> {
+    let slots: BTreeSet<u64> = view.tasks_of_service(&service.id).filter_map(|task| task.slot).chain([1]).collect();
+    let is_barred =
+        |mount: &HomedMount| stack_at_home(view, &mount.name).is_some_and(|stack| mount.is_barred_from(stack));
+    let all = slots.into_iter().flat_map(|slot| mounts::of_slot(service, slot));
+    all.filter(|mount| mount.is_written && !is_barred(mount)).collect()
+}
+
+/// Returns the volumes that their policy leaves out of backups, unless they are named. A label counts before the leader
+/// has stored it.
 pub(crate) fn left_out_of_backups(view: &View) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
+    let is_left_out = |volume: &Stored<'_, Volume>| match view.protection(volume.name) {
+        Some(policy) => policy.off.is_some(),
+        None => volume.spec.labels.contains_key(mounts::FOLDER_LABEL),
+    };
+    let mut names = BTreeSet::from_iter(view.all::<Volume>().filter(is_left_out).map(|volume| volume.name.to_owned()));
     for service in view.services() {
-        let slots: BTreeSet<u64> = view.tasks_of_service(&service.id).filter_map(|task| task.slot).chain([1]).collect();
-        let written =
-            slots.into_iter().flat_map(|slot| mounts::of_slot(service, slot)).filter(|mount| mount.is_written);
-        let is_off = |mount: &HomedMount| {
-            let is_barred = stack_at_home(view, &mount.name).is_some_and(|stack| mount.is_barred_from(stack));
-            !is_barred && Policy::of(&mount.labels, &service.spec.labels).is_ok_and(|policy| policy.is_off)
-        };
-        names.extend(written.filter(is_off).map(|mount| mount.name));
+        let is_off = |mount: &HomedMount| Policy::of_mount(&service.spec, mount).is_ok_and(|policy| policy.is_off);
+        names.extend(written_mounts(view, service).into_iter().filter(is_off).map(|mount| mount.name));
     }
     names
 }

@@ -33,6 +33,9 @@ pub struct SetTargetRequest {
     #[serde(rename = "URL")]
     pub url: String,
     pub access: TargetAccess,
+    /// Sets the second target, which gets backups of its own by the same policy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub second: bool,
     /// Schedule of the swarm's state, and of the volumes whose labels have none. `off` removes it.
     pub schedule: String,
     /// Retention of the same. The default is `last=10,daily=7,weekly=4,monthly=6`.
@@ -60,6 +63,9 @@ pub struct BackupRequest {
     pub stack: String,
     /// All volumes that have a home; for an operator, those of the role's stacks.
     pub all: bool,
+    /// Dumps count even if they have shrunk to less than half.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_smaller: bool,
 }
 
 /// Exactly one of `Volume`, `Stack` and `All` chooses the volumes.
@@ -77,6 +83,18 @@ pub struct RestoreRequest {
     pub new_name: String,
     /// The node that gets the data. The default is the home if it is up, or else a node that can run the services.
     pub node: String,
+    /// Reads the second target.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub second: bool,
+    /// The beginning of the name of the swarm whose snapshots count. The default is this swarm.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub from_swarm: String,
+    /// Restores only this file or folder of `Volume`, while its tasks run.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// The command that loads a dump of `Volume`. The default is the label `skep.backup.hook.load`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub load: String,
     /// Checks the request and describes its effect, but changes nothing.
     pub dry_run: bool,
     /// The `Plan` of a dry run. The request is refused if it would now restore other snapshots than that one described.
@@ -90,6 +108,9 @@ pub struct RunStarted {
     /// Id for `GET /skep/backup-runs/{id}`; empty after a dry run.
     #[serde(rename = "RunID")]
     pub run_id: String,
+    /// Id of the same backup to the second target, if the swarm has one.
+    #[serde(rename = "SecondRunID")]
+    pub second_run_id: String,
     /// Sentences on the volumes that are left out, and on the data that a restore replaces.
     pub consequences: Vec<String>,
     /// Identifies the snapshots that a restore has chosen.
@@ -124,4 +145,30 @@ pub struct RestoreSwarmRequest {
     pub data_path_addr: String,
     /// Replaces a swarm whose only manager is this host.
     pub force: bool,
+    /// The beginning of a swarm's name, if several back up to the target.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub from_swarm: String,
+    /// The original swarm is off. Without this the restored one is a rehearsal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub production: bool,
+}
+
+/// The answer to a request for a recovery.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RecoveryPlan {
+    /// Sentences on what comes back, and on what the target lacks.
+    pub plan: Vec<String>,
+}
+
+/// A change of one volume's policy. A member that is empty keeps its value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct PolicyRequest {
+    /// A schedule, `off`, or `default` for the target's.
+    pub schedule: String,
+    /// Counts such as `daily=7`, or `default` for the target's.
+    pub keep: String,
+    /// The time between the updates of a standby, or `off`.
+    pub standby: String,
 }

@@ -59,7 +59,8 @@ impl CreateRequest {
                 "label {key} has no effect on a volume that is created this way: put it on the service that writes to \
                  the volume, or under `volumes:` in its stack file"
             )),
-            None => Ok(()),
+            None => skep_model::labels::check(skep_model::labels::Object::Volume, &self.labels)
+                .or_else(|invalid| ConvertError::invalid(invalid.0)),
         }
     }
 }

@@ -203,7 +203,9 @@ impl Keeper {
         schedule.sort_by_key(|(start, _)| *start);
         let (acme, own) = schedule.into_iter().partition(|(_, order)| matches!(order.issuer, Issuer::Acme(_)));
         self.start_own(own, facts.now, &mut decision);
-        self.start_acme(view, acme, usage, facts.now, &mut decision);
+        if !view.is_rehearsal() {
+            self.start_acme(view, acme, usage, facts.now, &mut decision);
+        }
         decision
     }
 

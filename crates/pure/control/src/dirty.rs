@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
 use skep_model::automation::AutomationRecord;
+use skep_model::backup::Recovery;
 use skep_model::kubernetes::calls::CallRule;
 use skep_model::proxy::ProxySettings;
 use skep_model::resource::Resource;
@@ -85,6 +86,8 @@ impl Dirty {
                 self.volumes |= event.is_about::<Volume>();
                 // The settings have the failover delay, and decide whether the labels of other tools count.
                 self.everything |= event.is_about::<Settings>();
+                // A recovery holds tasks and schedules back.
+                self.everything |= event.is_about::<Recovery>();
                 // Routes decide which networks hosts join.
                 self.world |= event.is_about::<ProxySettings>() || event.is_about::<RouteSet>();
                 self.world |= event.is_about::<CallRule>();

@@ -146,6 +146,7 @@ mod tests {
             };
             ended.insert(number, Ended { at: Timestamp::ZERO, outcome });
             let revision = Revision {
+                data_step: Default::default(),
                 stack: "shop".into(),
                 number,
                 origin,
@@ -157,7 +158,7 @@ mod tests {
             resources.push(Resource::new(&Revision::key("shop", number), revision));
         }
         let stack = Stack { wanted: revisions.len() as u64, is_edited: false, is_removed: false };
-        resources.push(Resource::with_status("shop", stack, StackStatus { rollout: None, ended }));
+        resources.push(Resource::with_status("shop", stack, StackStatus { rollout: None, ended, has_data_of: None }));
         let source = GitSource {
             wish: GitWish::default(),
             interval: Duration::from_secs(60),

@@ -19,6 +19,7 @@
 mod ctx;
 mod dirty;
 mod faults;
+mod held;
 mod only_writer;
 mod plan;
 mod reconcile_queue;
@@ -46,6 +47,7 @@ pub mod loops;
 pub mod membership;
 pub mod pod_network;
 pub mod preview;
+pub mod recovery;
 pub mod routing;
 pub mod sharing;
 pub mod stacks;

@@ -34,6 +34,7 @@ pub(crate) fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &
     plan.part(Part::Volumes, |plan| volumes::remember_data(plan, dirty));
     let planned = plan.len();
     plan.part(Part::Volumes, |plan| volumes::reconcile(plan, dirty, ctx.ids));
+    plan.part(Part::Backups, stacks::stop_other_releases);
     let dirty = &after_volumes(&plan, planned, dirty);
     plan.part(Part::Step("the nodes' constraints"), |plan| schedule::enforce_requirements(plan, dirty));
     orchestrate::reconcile(&mut plan, dirty, ctx.ids);
@@ -46,6 +47,7 @@ pub(crate) fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &
     // made from it in the same decision.
     let mut deploys = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     stacks::reconcile(&mut deploys, dirty, ctx.ids);
+    deploys.part(Part::Backups, |plan| volumes::keep_loaders(plan, dirty, ctx.ids));
     let mut timers = plan.take_timers();
     timers.add(&deploys.take_timers());
     let mut changes = plan.conclude(placed);

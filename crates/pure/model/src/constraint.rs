@@ -1,5 +1,8 @@
 //! Grammar of `--constraint` (swarmkit `manager/constraint`): `key == value`, `key != value`.
 
+/// Label of a node: constraints that count as met, separated by commas. A recovery gives it those of the lost hosts.
+pub const STANDS_IN_LABEL: &str = "skep.stands-in";
+
 /// A well-formed constraint. The scheduler interprets the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Constraint {
@@ -36,6 +39,13 @@ impl std::str::FromStr for Constraint {
             return Err(format!("value '{value}' is invalid"));
         }
         Ok(Self { key: key.to_owned(), equal, value: value.to_owned() })
+    }
+}
+
+/// The form without spaces, as in [`STANDS_IN_LABEL`].
+impl std::fmt::Display for Constraint {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}{}{}", self.key, if self.equal { "==" } else { "!=" }, self.value)
     }
 }
 

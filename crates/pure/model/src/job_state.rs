@@ -26,6 +26,9 @@ pub struct JobProgress {
     pub bytes: u64,
     /// An estimate; `None` while it is being counted, and for a hook.
     pub total_bytes: Option<u64>,
+    /// True while a request to the target is being repeated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_target: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,5 +45,19 @@ pub enum JobResult {
     Tidied {
         kept: u32,
         removed: u32,
+        /// True if the target's credentials may not delete.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_append_only: bool,
     },
+}
+
+impl JobState {
+    /// Leaves out the news that a manager of release 0.2.0 cannot store.
+    pub fn reduce_to_second_format(&mut self) {
+        match self {
+            Self::Preparing(progress) | Self::Working(progress) => progress.awaits_target = false,
+            Self::Done(JobResult::Tidied { is_append_only, .. }) => *is_append_only = false,
+            Self::Prepared | Self::Frozen | Self::Done(_) | Self::Failed(_) => {}
+        }
+    }
 }

@@ -230,6 +230,13 @@ pub const ALL: &[Label] = &[
         "Name of the hook's output in the snapshot",
     ),
     by_user(
+        "skep.backup.hook.load",
+        Object::Service,
+        "a shell command",
+        "Command that reads the hook's dump into a new, empty database in a restore",
+    ),
+    by_skep("skep.backup.loader", Object::Service, "a key", "The service loads a dump, and ends with its restore"),
+    by_user(
         "skep.volume.max-pause",
         Object::Service,
         "1 s to 10 min; default: `30s`",
@@ -439,6 +446,12 @@ pub const ALL: &[Label] = &[
         "Number of connections that a task of this node gets for each one on a node without the label",
     ),
     by_user(
+        "skep.stands-in",
+        Object::Node,
+        "constraints such as `node.hostname==db1`, separated by commas",
+        "Constraints that count as met, because the node [stands in for lost hosts](../howto/recovering-a-swarm.md)",
+    ),
+    by_user(
         "skep.builder",
         Object::Node,
         "`true`, `false`",
@@ -459,6 +472,7 @@ pub const ALL: &[Label] = &[
     by_user("skep.backup.consistency", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.backup.hook", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.backup.hook.file", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.backup.hook.load", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.volume.max-pause", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.volume.standby", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.volume.standby.promote", Object::Volume, "as on a service", AS_ON_A_SERVICE),
@@ -538,6 +552,7 @@ fn problem(object: Object, key: &str) -> Option<String> {
         return None;
     }
     let nearest = nearest(key)?;
+    let nearest = ALL.iter().find(|label| label.key == nearest.key && label.on == object).unwrap_or(nearest);
     let place = match (nearest.on, object) {
         (Object::Service, Object::Container) => "a service (in a stack file: below deploy.labels)",
         _ => nearest.on.noun(),

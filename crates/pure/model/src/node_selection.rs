@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::constraint::STANDS_IN_LABEL;
 use crate::node::{Node, Role, normal_architecture};
 use crate::scheduling::{NODE_NAME_KEY, NodeChoice, Scheduling, Taint, TaintEffect};
 use crate::selector::Selector;
@@ -51,6 +52,22 @@ impl Node {
         selector.0.iter().all(|requirement| requirement.test.passes(value(&requirement.key).as_ref()))
     }
 
+    /// The entries of its label [`STANDS_IN_LABEL`].
+    pub fn stands_in_for(&self) -> impl Iterator<Item = &str> {
+        self.spec.labels.get(STANDS_IN_LABEL).into_iter().flat_map(|list| list.split(','))
+    }
+
+    /// Like [`Self::is_selected_by`], with the labels of the hosts that it stands in for.
+    fn can_be_chosen_by(&self, selector: &Selector) -> bool {
+        selector.0.iter().all(|requirement| {
+            let own = self.kubernetes_label(&requirement.key).map(Cow::into_owned);
+            let mut inherited =
+                self.stands_in_for().filter_map(|entry| entry.strip_prefix(&requirement.key)?.strip_prefix("=="));
+            requirement.test.passes(own.as_ref())
+                || inherited.any(|value| requirement.test.passes(Some(&value.to_owned())))
+        })
+    }
+
     pub fn taints(&self) -> &[Taint] {
         self.spec.marks.as_ref().map_or(&[], |marks| &marks.taints)
     }
@@ -58,7 +75,7 @@ impl Node {
 
 impl NodeChoice {
     pub fn allows(&self, node: &Node) -> bool {
-        self.0.is_empty() || self.0.iter().any(|selector| node.is_selected_by(selector))
+        self.0.is_empty() || self.0.iter().any(|selector| node.can_be_chosen_by(selector))
     }
 }
 

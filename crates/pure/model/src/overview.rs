@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::automation::{AutomationDetail, AutomationRow, DecisionRow, QuotaAmounts, QuotaRow, ScheduledRunRow};
-pub use self::backups::{BackupRow, FailedBackup, JobRow, RunRow, SnapshotRow, TargetRow};
+pub use self::backups::{
+    BackupRow, BackupStatus, DataRow, FailedBackup, JobRow, RecoveryRow, RunRow, SnapshotFile, SnapshotRow, TargetRow,
+};
 pub use self::stacks::{
     BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, ProgressRow, RevisionRow,
     RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
@@ -46,7 +48,7 @@ pub struct Overview {
     pub alerts: Rows<String>,
     /// Volumes of services, by name.
     pub volumes: Rows<VolumeRow>,
-    /// The backup target, under the key `target`, if the swarm has one.
+    /// The backup targets that the swarm has, under the keys `target` and `second`.
     pub backup_target: Rows<TargetRow>,
 }
 

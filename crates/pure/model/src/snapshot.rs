@@ -1,5 +1,7 @@
 //! Snapshots: the backups in a repository.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Labels, Timestamp};
@@ -32,7 +34,7 @@ pub enum Consistency {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Details {
-    /// Id of the swarm that made the snapshot.
+    /// Name of the swarm that made the snapshot: its id, or a new one if it was restored.
     pub swarm: String,
     pub labels: Labels,
     pub stack: Option<String>,
@@ -42,6 +44,38 @@ pub struct Details {
     pub companions: Vec<String>,
     /// The volumes that the stack used and wanted backed up at that time. A restore of the stack leaves out others.
     pub stack_volumes: Vec<String>,
+    /// Ids of earlier snapshots that have a later time, because a clock was wrong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub supersedes: Vec<String>,
+    /// True if it was made for the sake of another volume or of a deploy. It pushes out none of the volume's own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_extra: bool,
+    /// The path of the host whose files it has, in place of a volume's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
+    /// True if that path is a single file, which is then the snapshot's only entry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_file: bool,
+    /// Only for the swarm's state: the swarms from which it was restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
+    /// For the swarm's state, the images that only the nodes have. For a snapshot of an image, that image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<SavedImage>,
+    /// Only for the swarm's state: the reason why each further image could not be saved, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsaved_images: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedImage {
+    /// As a service names it.
+    pub name: String,
+    pub id: String,
+    /// Id of its snapshot in the repository of images.
+    pub snapshot: String,
+    pub bytes: u64,
 }
 
 impl Details {
@@ -52,6 +86,21 @@ impl Details {
 }
 
 impl Snapshot {
+    pub fn is_from_future(&self, now: Timestamp) -> bool {
+        self.moment > now.plus(crate::schedule::CLOCK_MARGIN)
+    }
+
+    pub fn is_dump(&self) -> bool {
+        self.consistency == Some(Consistency::Hook)
+    }
+
+    /// Whether it only looks like a backup, as some of release 0.2.0 do: an empty dump, or the empty volume that stands
+    /// for a folder of the host.
+    pub fn is_hollow(&self) -> bool {
+        let is_of_marker = self.details.labels.contains_key("skep.volume.folder") && self.details.folder.is_none();
+        self.bytes == 0 && (is_of_marker || (self.is_dump() && self.files > 0))
+    }
+
     /// The beginning of the id that restic shows.
     pub fn short_id(&self) -> &str {
         self.id.get(..8).unwrap_or(&self.id)

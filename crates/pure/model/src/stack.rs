@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::revision::{Condition, Content, Gate, Origin, Revision, Source, StackService};
+pub use self::revision::{Condition, Content, DataStep, Gate, Origin, Revision, Source, StackService};
 pub use self::rollout::{Ended, Failure, Outcome, Phase, Rollout};
 
 /// Number of revisions that a stack keeps. The last good one is kept, too.
@@ -43,6 +43,9 @@ pub struct Stack {
 pub struct StackStatus {
     /// It can be of an older revision than the wanted one, while that revision's migration runs.
     pub rollout: Option<Rollout>,
+    /// A rollback that has put its old data in place, and has not succeeded. Tasks of other releases wait meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_data_of: Option<u64>,
     /// By the number of the revision. A revision with [`Origin::Found`] has none, because it was never rolled out.
     pub ended: BTreeMap<u64, Ended>,
 }

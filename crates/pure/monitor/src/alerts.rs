@@ -6,14 +6,16 @@ use std::time::Duration;
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
-use skep_model::backup::SWARM_STATE;
+use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
 use skep_model::overview::{BackupRow, FailedMove, Overview, each};
 use skep_model::settings::{ALERTS_DELAY, ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::usage::Usage;
+use skep_store::View;
 
 /// The one alert that every manager sends by itself.
 pub const NO_LEADER: &str = "no-leader/swarm";
 
+const TO_SECOND: &str = " in the second target";
 /// A move that the leader keeps trying is an alert from this many failures in a row.
 const FAILED_MOVES: u32 = 2;
 
@@ -66,6 +68,11 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         for (kind, text) in volume.backup.iter().flat_map(|backup| backup_problems(&format!("volume {name}"), backup)) {
             add(kind, name, text);
         }
+        for (kind, text) in
+            volume.second_backup.iter().flat_map(|it| backup_problems(&format!("volume {name}{TO_SECOND}"), it))
+        {
+            add(kind, &TargetSlot::Second.history_name(name), text);
+        }
         if let Some(standby) = volume.standby.as_ref().filter(|standby| standby.failing) {
             add("standby-failing", name, format!("Volume {name} lacks a fresh standby. {}", standby.summary));
         }
@@ -73,9 +80,11 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
             add("volume-failover", name, format!("Volume {name} has failed over. {}", failover.summary));
         }
     }
-    for (_, target) in each(&overview.backup_target) {
-        for (kind, text) in backup_problems("the swarm's state", &target.swarm_state) {
-            add(kind, SWARM_STATE, text);
+    for (key, target) in each(&overview.backup_target) {
+        let slot = TargetSlot::second_if(key == "second");
+        let subject = format!("the swarm's state{}", if slot.is_first() { "" } else { TO_SECOND });
+        for (kind, text) in backup_problems(&subject, &target.swarm_state) {
+            add(kind, &slot.history_name(SWARM_STATE), text);
         }
     }
     for (name, start, end) in certificates {
@@ -104,6 +113,18 @@ pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
     problems.collect()
 }
 
+/// Returns what keeps the whole swarm from coming back: it is a rehearsal, or an image is in no backup.
+pub fn gaps_in_backups(view: &View) -> Problems {
+    let state = view.backup_history(TargetSlot::First, SWARM_STATE).and_then(|history| history.last_good.as_ref());
+    let image = state.and_then(|state| state.details.unsaved_images.first_key_value());
+    let image = image.map(|(name, reason)| {
+        (format!("backup-failed/{IMAGES}"), format!("The image {name} is in no backup: {reason}."))
+    });
+    let rehearsal =
+        view.is_rehearsal().then(|| ("rehearsal/swarm".to_owned(), crate::protection::REHEARSAL.to_owned()));
+    image.into_iter().chain(rehearsal).collect()
+}
+
 /// Returns the problems of this manager's loops.
 pub fn failing_loops(loops: &BTreeMap<&str, LoopStatus>, settings: &Settings, now: Timestamp) -> Problems {
     let problems = loops.iter().filter_map(|(name, status)| {
@@ -123,6 +144,9 @@ fn backup_problems(subject: &str, backup: &BackupRow) -> Vec<(&'static str, Stri
     let mut found = Vec::new();
     if !backup.failing {
         return found;
+    }
+    if backup.state == crate::backups::UNSCHEDULED {
+        found.push(("backup-unscheduled", format!("The backups of {subject} have stopped. {}", backup.summary)));
     }
     if backup.overdue {
         found.push(("backup-overdue", format!("The backup of {subject} is overdue. {}", backup.summary)));

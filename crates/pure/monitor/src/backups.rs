@@ -1,22 +1,26 @@
 //! Describes the backup target, and the backups of each volume and of the swarm's state.
 
+use std::borrow::Cow;
+
 use skep_model::Timestamp;
-use skep_model::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target};
+use skep_model::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target, TargetSlot};
 use skep_model::overview::{BackupRow, FailedBackup, TargetRow};
-use skep_model::resource::ONLY;
 use skep_store::View;
 
 use crate::rows::time;
 use crate::runs::{self, snapshot_row};
 
+pub(crate) const UNSCHEDULED: &str = "unscheduled";
+
 /// Returns `None` if the swarm has no target.
-pub fn target(view: &View, now: Timestamp) -> Option<TargetRow> {
-    let BackupTarget { target, schedule, retention, key: _ } = view.get::<BackupTarget>(ONLY)?.spec;
+pub fn target(view: &View, slot: TargetSlot, now: Timestamp) -> Option<TargetRow> {
+    let target = &view.backup_target(slot)?.spec.target;
+    let BackupTarget { schedule, retention, .. } = view.backup_target(TargetSlot::First)?.spec;
     let settings = TargetRow {
         url: target.to_string(),
         schedule: schedule.as_ref().map(ToString::to_string).unwrap_or_default(),
         keep: retention.to_string(),
-        swarm_state: row(view, SWARM_STATE, now)
+        swarm_state: row(view, slot, SWARM_STATE, now)
             .unwrap_or_else(|| describe(SWARM_STATE, &BackupHistory::default(), true, now)),
         job: runs::current_jobs(view).remove(SWARM_STATE),
         ..TargetRow::default()
@@ -31,9 +35,12 @@ pub fn target(view: &View, now: Timestamp) -> Option<TargetRow> {
 }
 
 /// Returns `None` if the volume has no schedule and was never backed up.
-pub(crate) fn row(view: &View, name: &str, now: Timestamp) -> Option<BackupRow> {
-    let has_target = view.get::<BackupTarget>(ONLY).is_some();
-    Some(describe(name, view.get::<BackupHistory>(name)?.spec, has_target, now))
+pub(crate) fn row(view: &View, slot: TargetSlot, name: &str, now: Timestamp) -> Option<BackupRow> {
+    let mut history = Cow::Borrowed(view.backup_history(slot, name)?);
+    if history.last_good.as_ref().is_some_and(|last| last.is_hollow() || last.is_from_future(now)) {
+        history.to_mut().last_good = None;
+    }
+    Some(describe(name, &history, view.backup_target(slot).is_some(), now))
 }
 
 fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestamp) -> BackupRow {
@@ -44,10 +51,18 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
     };
     let reason = |failure: &BackupFailure| failure.reason.trim_end_matches('.').to_owned();
     let (state, failing, summary) = match (&history.failure, &history.upkeep_failure) {
+        _ if history.unscheduled_at.is_some() => (
+            UNSCHEDULED,
+            true,
+            format!(
+                "It has lost its backup schedule with the target's. Give it another with `skep backup policy {name} \
+                 --schedule @daily`, or end its backups with `--schedule off`."
+            ),
+        ),
         _ if !has_target => (
             "no-target",
             history.schedule.is_some(),
-            "The swarm has no backup target; set one with `skep backup-target set URL`.".to_owned(),
+            "The swarm has no backup target; set one with `skep backup target set URL`.".to_owned(),
         ),
         (Some(failure), _) => ("failed", true, format!("Its last backup failed: {}. {last_good}", reason(failure))),
         _ if is_overdue => ("overdue", true, format!("A scheduled backup is late. {last_good}")),

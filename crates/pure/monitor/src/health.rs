@@ -112,6 +112,8 @@ fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static
         }
         (Some(Outcome::Superseded), _) => SUPERSEDED,
         (None, Some(Phase::Fetching)) => ("deploying", Tone::Busy, "waits for the nodes to fetch its images"),
+        (None, Some(Phase::BackingUp(_))) => ("deploying", Tone::Busy, "waits for the backup of its volumes"),
+        (None, Some(Phase::Restoring(_))) => ("rolling back", Tone::Busy, "waits for the restore of its volumes"),
         (None, Some(Phase::TakingBack { .. })) => ("rolling back", Tone::Warning, "failed and is being rolled back"),
         (None, None) if number != stack.spec.wanted => SUPERSEDED,
         (None, None) if rollout.is_some() => ("waiting", Tone::Busy, "waits for the deploy before it to end"),

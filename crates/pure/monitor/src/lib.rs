@@ -16,6 +16,8 @@ mod metrics;
 pub mod notices;
 pub mod overview;
 pub mod pods;
+pub mod protection;
+pub mod recovery;
 mod rows;
 pub mod runs;
 pub mod sampling;

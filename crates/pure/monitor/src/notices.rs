@@ -75,6 +75,7 @@ pub struct Notifier {
     retries: BTreeMap<&'static str, Retry>,
     owed: Owed,
     has_unsent: bool,
+    was_passive: bool,
 }
 
 impl Notifier {
@@ -84,6 +85,14 @@ impl Notifier {
         let stored = view.only::<SentAlerts>();
         let alerts = self.alerts.get_or_insert_with(|| Alerts::resume(&stored));
         self.next_change = alerts.update(present, settings.duration(ALERTS_DELAY), now);
+        // What was a problem only during a rehearsal must not be sent after it.
+        if std::mem::replace(&mut self.was_passive, view.is_passive()) && !view.is_passive() {
+            *alerts = Alerts::resume(&stored);
+            self.next_change = alerts.update(present, settings.duration(ALERTS_DELAY), now);
+        }
+        if view.is_passive() {
+            return Vec::new();
+        }
         let (of_manager, of_swarm) = alerts.firing().clone().into_iter().partition(|(key, _)| key == NO_LEADER);
 
         // The replicated state counts unless this leader has yet to write it.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::backup::TargetSlot;
 use skep_model::node::Node;
 use skep_model::overview::{NodeRow, Overview, TaskRow};
 use skep_model::task::{Resources, Task, TaskState};
@@ -62,9 +63,9 @@ pub fn listing(view: &View, leader: Option<&NodeId>, metrics: &Metrics, listed: 
         tasks: tasks.iter().map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.to_owned(), Some(usage))).collect(),
         volumes: crate::volumes::rows(view, now).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
-        backup_target: crate::backups::target(view, now)
-            .map(|row| ("target".to_owned(), Some(row)))
+        backup_target: [("target", TargetSlot::First), ("second", TargetSlot::Second)]
             .into_iter()
+            .filter_map(|(key, slot)| Some((key.to_owned(), Some(crate::backups::target(view, slot, now)?))))
             .collect(),
         ..Overview::default()
     }

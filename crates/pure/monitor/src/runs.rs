@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{BackupRun, JobProgress, JobResult, JobState, Part, Snapshot, Stage, Work};
+use skep_model::Timestamp;
+use skep_model::backup::{BackupRun, Job, JobProgress, JobResult, JobState, Lineage, Part, Snapshot, Stage, Work};
 use skep_model::overview::{JobRow, RunRow, SnapshotRow};
 use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
@@ -47,6 +48,7 @@ fn describe(view: &View, run: &Run<'_>) -> RunRow {
         kind: kind(&run.spec.work).to_owned(),
         state: state.to_owned(),
         requested: run.spec.is_requested,
+        second: !run.spec.slot.is_first(),
         created_at: run.meta.created_at.to_string(),
         ended_at: time(ended_at),
         jobs: jobs(view, run),
@@ -56,7 +58,7 @@ fn describe(view: &View, run: &Run<'_>) -> RunRow {
 fn kind(work: &Work) -> &'static str {
     match work {
         Work::Backup(_) => "backup",
-        Work::Restore { .. } => "restore",
+        Work::Restore { .. } | Work::RestorePath { .. } | Work::RestoreImages(_) => "restore",
         Work::Upkeep(_) => "upkeep",
     }
 }
@@ -70,10 +72,7 @@ fn jobs(view: &View, run: &Run<'_>) -> Vec<JobRow> {
 }
 
 fn job(view: &View, run: &Run<'_>, name: &str) -> JobRow {
-    let source = match &run.spec.work {
-        Work::Restore { volumes, .. } => volumes.get(name),
-        Work::Backup(_) | Work::Upkeep(_) => None,
-    };
+    let source = run.spec.work.restorations().and_then(|volumes| volumes.get(name));
     let row = JobRow {
         run_id: run.name.to_owned(),
         kind: kind(&run.spec.work).to_owned(),
@@ -101,6 +100,10 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
     let row = JobRow { node: host.clone(), ..row };
     let (activity, outlook) = match run.spec.work {
         Work::Backup(_) => ("saving", "finishing"),
+        Work::Restore { .. } if matches!(part.job, Job::Restore { load: Some(_), .. }) => {
+            ("fetching and loading the dump", "loaded")
+        }
+        Work::RestorePath { .. } | Work::RestoreImages(_) => ("fetching", "finishing"),
         Work::Restore { .. } => ("fetching", "fetched, waiting for the other volumes"),
         Work::Upkeep(_) => ("checking the repository", "finishing"),
     };
@@ -116,7 +119,8 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
 }
 
 fn counted(row: JobRow, state: &str, activity: &str, progress: JobProgress) -> JobRow {
-    let JobProgress { files, bytes, total_bytes } = progress;
+    let JobProgress { files, bytes, total_bytes, awaits_target } = progress;
+    let activity = if awaits_target { "waiting for the target, which is busy or away" } else { activity };
     // The total is an estimate, which a growing volume exceeds.
     let total_bytes = total_bytes.map(|total| total.max(bytes));
     let words = match total_bytes {
@@ -141,7 +145,8 @@ fn done(mut row: JobRow, result: &JobResult) -> JobRow {
             Some(snapshot) => format!("restored from snapshot {:.8}", snapshot.id),
             None => "restored".to_owned(),
         },
-        JobResult::Tidied { kept, removed } => format!("snapshots kept: {kept}, removed: {removed}"),
+        JobResult::Tidied { is_append_only: true, .. } => "the target allows no removal".to_owned(),
+        JobResult::Tidied { kept, removed, .. } => format!("snapshots kept: {kept}, removed: {removed}"),
     };
     if let Some(snapshot) = &row.snapshot {
         (row.files, row.done_bytes, row.total_bytes) = (snapshot.files, snapshot.bytes, Some(snapshot.bytes));
@@ -167,7 +172,21 @@ pub fn snapshot_row(volume: &str, snapshot: &Snapshot) -> SnapshotRow {
         stack: snapshot.details.stack.clone().unwrap_or_default(),
         revision: snapshot.details.revision,
         companions: snapshot.details.companions.clone(),
+        swarm: snapshot.details.swarm.clone(),
+        remark: String::new(),
         files: snapshot.files,
         bytes: snapshot.bytes,
     }
+}
+
+/// Describes a snapshot of a listing, with the reason why a restore would pass it over.
+pub fn listed_snapshot(lineage: &Lineage, volume: &str, snapshot: &Snapshot, now: Timestamp) -> SnapshotRow {
+    let remarks = [
+        (snapshot.consistency.is_none(), "not skep's"),
+        (!lineage.includes(snapshot), "another swarm's"),
+        (snapshot.is_from_future(now), "from the future"),
+        (snapshot.is_hollow(), "holds nothing"),
+    ];
+    let remark = remarks.into_iter().find(|(applies, _)| *applies).map_or("", |(_, remark)| remark);
+    SnapshotRow { remark: remark.to_owned(), ..snapshot_row(volume, snapshot) }
 }

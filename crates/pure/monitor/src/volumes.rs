@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_control::volumes::{User, obstacle, preview_drain, users};
+use skep_model::backup::TargetSlot;
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{BackupRow, CopyRow, DrainPreview, DrainedVolume, StandbyRow, VolumeRow, VolumeUser};
 use skep_model::resource::Stored;
@@ -85,7 +86,7 @@ pub fn rows(view: &View, now: Timestamp) -> Vec<VolumeRow> {
 fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<CopyRow>, now: Timestamp) -> VolumeRow {
     let home = volume.status.home.node();
     let at_home = home.and_then(|home| report(view, home)?.volumes.get(volume.name));
-    let backup = backups::row(view, volume.name, now);
+    let backup = backups::row(view, TargetSlot::First, volume.name, now);
     let standby = standbys::row(view, volume, now);
     let (state, summary) = state(view, volume, &copies, &ways_out(volume.name, standby.as_ref(), backup.as_ref()));
     let is_retried = volume.status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some());
@@ -107,6 +108,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         moved_at: time(volume.status.moved_at),
         failure: volume.status.failure.as_ref().map(moves::failure),
         backup,
+        second_backup: backups::row(view, TargetSlot::Second, volume.name, now),
         job: None,
         standby,
         failover: volume.status.failover.as_ref().map(|failover| standbys::failover(view, failover)),
@@ -125,7 +127,7 @@ fn ways_out(name: &str, standby: Option<&StandbyRow>, backup: Option<&BackupRow>
         None => format!("take a copy with `skep volume promote {name} NODE`, "),
     };
     if backup.is_some_and(|backup| backup.last_good.is_some()) {
-        ways += &format!("fetch its backup with `skep volume restore {name}`, ");
+        ways += &format!("fetch its backup with `skep backup restore {name}`, ");
     }
     format!("{ways}or start empty with `skep volume forget {name}`")
 }

@@ -13,6 +13,7 @@ pub mod view;
 mod address;
 pub mod apply;
 mod automation;
+mod backups;
 mod blobs;
 mod checkpoint;
 mod derived;

@@ -25,6 +25,7 @@ const MAX_ATTEMPTS: u32 = 3;
 
 const LOOP: LoopSpec = LoopSpec {
     name: "git",
+    is_outward: true,
     debounce: Duration::ZERO,
     is_concerned: |event| event.is_about::<GitSource>() || event.is_about::<Stack>(),
 };

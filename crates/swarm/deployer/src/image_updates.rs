@@ -28,7 +28,7 @@ pub async fn update_images(node: Node) {
     let make = move || -> Box<dyn LeaderLoop> {
         Box::new(Updater { node: node.clone(), looks: JoinSet::new(), asked: BTreeSet::new(), retries: Retries::new() })
     };
-    loops.drive(LoopSpec::named("image-updates"), Box::new(make)).await;
+    loops.drive(LoopSpec::outward("image-updates"), Box::new(make)).await;
 }
 
 /// The earliest time of the next look, for the services whose last one has failed.

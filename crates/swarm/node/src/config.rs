@@ -167,6 +167,10 @@ pub struct RestoreRequest {
     /// Replace the swarm of which this host is the only manager.
     pub force: bool,
     pub key: crate::BackupKey,
+    /// The original swarm is off. Otherwise the restored one is a rehearsal.
+    pub is_production: bool,
+    /// Only make the plan.
+    pub is_dry_run: bool,
 }
 
 pub(crate) fn any_v4(port: u16) -> SocketAddr {

@@ -58,7 +58,7 @@ pub use config::{
 };
 pub use denial::node_error;
 pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, SwarmEvent};
-pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, registry_auth};
+pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, SnapshotPath, StateInTarget, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
 pub use loops::{LeaderLoop, LoopHandle, LoopSpec, Loops, MakeLoop};

@@ -17,6 +17,7 @@ use skep_cluster::Result;
 use skep_consensus::{Consensus, EventStream, Notice};
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
+use skep_model::backup::Recovery;
 use skep_model::error::sentence;
 use skep_os::locked;
 use skep_store::{Event, View};
@@ -49,12 +50,18 @@ pub struct LoopSpec {
     pub debounce: Duration,
     /// Whether a change needs a step.
     pub is_concerned: fn(&Event) -> bool,
+    /// True if the outside can see its work, so that it rests while the swarm is a rehearsal.
+    pub is_outward: bool,
 }
 
 impl LoopSpec {
     /// A loop that looks at every change, a quarter of a second later.
     pub const fn named(name: &'static str) -> Self {
-        Self { name, debounce: Duration::from_millis(250), is_concerned: |_| true }
+        Self { name, debounce: Duration::from_millis(250), is_concerned: |_| true, is_outward: false }
+    }
+
+    pub const fn outward(name: &'static str) -> Self {
+        Self { is_outward: true, ..Self::named(name) }
     }
 }
 
@@ -205,7 +212,10 @@ impl LoopHandle {
         let mut events = consensus.events();
         loop {
             while let Some(Some(_)) = events.next().now_or_never() {}
-            let rest = match self.in_term(state.step(consensus.view(), self)).await {
+            let view = consensus.view();
+            let step =
+                async { if spec.is_outward && view.is_passive() { Ok(None) } else { state.step(view, self).await } };
+            let rest = match self.in_term(step).await {
                 Ok(due) => {
                     self.succeeded();
                     due.map(|due| due.since(now()).clamp(MIN_REST, MAX_REST))
@@ -225,7 +235,9 @@ impl LoopHandle {
 async fn next_change(events: &mut EventStream, spec: LoopSpec) -> bool {
     while let Some(notice) = events.next().await {
         let is_concerned = match notice {
-            Notice::Applied { events, .. } => events.iter().any(spec.is_concerned),
+            Notice::Applied { events, .. } => {
+                events.iter().any(|event| (spec.is_concerned)(event) || event.is_about::<Recovery>())
+            }
             Notice::Resync { .. } => true,
         };
         if is_concerned {

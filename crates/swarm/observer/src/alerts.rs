@@ -49,6 +49,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     present.extend(notifier.failing_channels());
+    present.extend(skep_monitor::alerts::gaps_in_backups(&view));
     let leads = node.managers().leader == node.info().node_id;
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();

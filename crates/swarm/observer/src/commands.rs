@@ -34,7 +34,7 @@ pub type Execute = dyn Fn(NodeId, CommandRequest) -> Call + Send + Sync;
 #[boxed]
 pub async fn run_commands(node: Node, execute: Arc<Execute>) {
     let commands = Commands { node: node.clone(), execute, awaited: Arc::default() };
-    node.loops().drive(LoopSpec::named("scheduled-commands"), Box::new(move || Box::new(commands.clone()))).await;
+    node.loops().drive(LoopSpec::outward("scheduled-commands"), Box::new(move || Box::new(commands.clone()))).await;
 }
 
 /// The commands under way, by service and run.

@@ -70,8 +70,11 @@ fn twenty_backups_of_a_busy_database_and_one_of_its_dump_all_have_balances_that_
         earlier = count;
     }
 
-    let hook = "skep.backup.hook=pg_dump -h 127.0.0.1 -U postgres";
-    swarm.change(&format!("docker service update -d --label-add '{hook}' --label-add skep.backup.hook.file=db.sql db"));
+    let hook = "volume-label=skep.backup.hook=pg_dump -h 127.0.0.1 -U postgres";
+    let mount = format!("src=data,dst=/data,{hook},volume-label=skep.backup.hook.file=db.sql");
+    swarm.change(&format!("docker service update -d --mount-add '{mount}' db"));
+    swarm.soon("docker service inspect --format '{{.UpdateStatus.State}}' db", "completed");
+    swarm.soon("psql -tc \"$BALANCES\"", "agree=true");
     swarm.sh("skep volume backup data; skep volume restore data --force --as dump").ok();
     let dump = swarm.data(1, "dump").join("db.sql");
     drop(load);

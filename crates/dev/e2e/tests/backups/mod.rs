@@ -1,9 +1,14 @@
 //! Backups of volumes, made and restored by skep's commands. Debian's restic judges their format. Docker has none.
 
 mod database;
+mod dumps;
 mod failures;
+mod files;
+mod owners;
+mod policies;
+mod releases;
 mod schedules;
 mod servers;
 mod stacks;
-mod swarm;
+pub(crate) mod swarm;
 mod targets;

@@ -1,9 +1,8 @@
 //! SeaweedFS and OpenSSH on a host of the lab. They end with that host.
 
-use crate::backups::swarm::Swarm;
+use skep_e2e::targets::{ACCESS_KEY, PREPARE_SFTP, S3_PORT, SECRET_KEY, bucket_commands, seaweed_script, sshd_config};
 
-const ACCESS_KEY: &str = "test-access-key";
-const SECRET_KEY: &str = "test-secret-key";
+use crate::backups::swarm::Swarm;
 
 /// A target as skep's commands and restic name it.
 pub(crate) struct Target {
@@ -26,41 +25,20 @@ impl Swarm {
         self.export("AWS_ACCESS_KEY_ID", ACCESS_KEY);
         self.export("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
         let address = self.lab.address(host);
-        let identities = serde_json::json!({ "identities": [{
-            "name": "test",
-            "credentials": [{ "accessKey": ACCESS_KEY, "secretKey": SECRET_KEY }],
-            "actions": ["Admin", "Read", "Write", "List"],
-        }]});
-        // weed has sockets with fixed names in /tmp, so it gets its folder as its own /tmp. A young master waits 15 s
-        // before it makes a second volume.
-        let script = format!(
-            "echo '{identities}' >s3.json
-             export TMPDIR=/tmp WEED_MASTER_VOLUME_GROWTH_COPY_1=1
-             exec unshare --mount sh -ec 'mount --bind . /tmp; cd /tmp; exec weed server -dir=. -ip={address} \
-                 -ip.bind={address} -master.telemetry=false -master.volumeSizeLimitMB=32 -volume.max=20 \
-                 -master.electionTimeout=200ms -s3 -s3.config=s3.json -s3.port.iceberg=0'"
-        );
-        self.serve(host, "seaweed", &script);
-        let bucket = format!("http://{address}:8333/backups");
-        let put = format!(
-            "curl -sS -m 20 --noproxy '*' --fail --aws-sigv4 aws:amz:us-east-1:s3 --user {ACCESS_KEY}:{SECRET_KEY} \
-             --request PUT --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD'"
-        );
-        self.soon(&format!("{put} --data-binary '' {bucket}; echo made"), "made");
-        self.soon(&format!("{put} --data-binary text {bucket}/unrelated; echo stored"), "stored");
+        self.serve(host, "seaweed", &seaweed_script(address, 32));
+        for command in bucket_commands(address) {
+            self.soon(&format!("{command}; echo succeeded"), "succeeded");
+        }
+        let bucket = format!("http://{address}:{S3_PORT}/backups");
         Target { for_skep: format!("s3:{bucket}/shop"), for_restic: format!("--repo s3:{bucket}/shop") }
     }
 
     pub(crate) fn start_sftp(&self, host: usize) -> Target {
         let address = self.lab.address(host);
         let folder = self.folder.path().display();
-        self.sh("for key in host user; do ssh-keygen -q -t ed25519 -N '' -C '' -f $key; done; mkdir remote").ok();
+        self.sh(PREPARE_SFTP).ok();
         self.sh(&format!("echo \"{address} $(cat host.pub)\" >known")).ok();
-        let config = format!(
-            "ListenAddress {address}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\nPidFile none\n\
-             StrictModes no\nPasswordAuthentication no\nKbdInteractiveAuthentication no\n\
-             Subsystem sftp internal-sftp\nForceCommand internal-sftp\n"
-        );
+        let config = sshd_config(address, &folder.to_string(), "internal-sftp");
         self.write("sshd_config", &config);
         self.serve(host, "sshd", &format!("mkdir -p /run/sshd; exec /usr/sbin/sshd -D -e -f {folder}/sshd_config"));
         self.soon("cat sshd.log", "Server listening");

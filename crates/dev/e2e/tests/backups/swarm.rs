@@ -97,6 +97,12 @@ impl Swarm {
         });
     }
 
+    /// Waits until `skep backup status` has a row with this name, protection and schedule.
+    #[track_caller]
+    pub(crate) fn await_status(&self, row: &str) {
+        self.soon("skep backup status --format '[{{.Name}} {{.Protection}} {{.Schedule}}]'", &format!("[{row}]"));
+    }
+
     pub(crate) fn data(&self, host: usize, volume: &str) -> PathBuf {
         self.lab.data_root(host).join("volumes").join(volume).join("_data")
     }

@@ -243,3 +243,44 @@ fn a_private_repository_is_read_over_https_only_with_its_token_and_a_trusted_cer
     deploy(0, "hunter2\n");
     has(&project.exits(0, "skep stack history shop"), &["First"]);
 }
+
+#[test]
+fn a_rehearsal_runs_no_schedule_branch_alert_or_certificate_order_until_it_is_production() {
+    let Some(mut shell) = Shell::of(Lab::hosts(2)) else { return };
+    shell.lab.give_busybox();
+    shell.sh("docker swarm init --advertise-addr $NODE1").ok();
+    let project = Project::new(&shell, "shop", COMPOSE);
+    commit(&project, "First");
+    project.exits(0, &format!("{DEPLOY} -p shop --git {}#main --watch --interval 1s", serve(&project)));
+    shell.sh("mkdir target; skep backup target set $PWD/target >key; skep backup now").ok();
+    shell.lab.lab(&["kill", "node1"]).ok();
+    project.edit("compose.yaml", "version 1", "version 2");
+    commit(&project, "Second");
+
+    shell.export("DOCKER_HOST", &format!("unix://{}", shell.lab.socket(2)));
+    let outside = ["WEBHOOK", "AUTHORITY"].map(|name| {
+        let listener = TcpListener::bind((shell.lab.machine_address(), 0)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        shell.export(name, &listener.local_addr().unwrap().to_string());
+        listener
+    });
+    let script = "skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2
+        skep settings set alerts.delay=1s alerts.webhook=http://$WEBHOOK
+        skep proxy set certificatesresolvers.default.acme.caserver=https://$AUTHORITY
+        create='docker service create -d --no-resolve-image'
+        $create --name site -l skep.http=shop.example.com -l skep.http.port=80 --constraint node.id==none busybox
+        $create --name tick -l 'skep.cron=@every 2s' busybox echo ticked";
+    shell.sh(script).ok();
+    shell.soon("skep alert ls", "site");
+    shell.soon("skep service explain tick", "A due time was left out");
+    let output = "docker service logs --raw shop_web; docker service logs --raw tick";
+    assert_eq!(shell.sh(output).ok(), "version 1");
+    assert!(outside.iter().all(|listener| listener.accept().is_err()), "the rehearsal has called out");
+
+    shell.sh("skep backup end-rehearsal --force").ok();
+    shell.soon(output, "version 2");
+    shell.soon(output, "ticked");
+    for listener in outside {
+        skep_e2e::eventually(skep_e2e::LATER, "production calls out", || listener.accept().is_ok());
+    }
+}

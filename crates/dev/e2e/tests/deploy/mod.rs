@@ -7,7 +7,7 @@ mod failures;
 mod files;
 mod git;
 mod images;
-mod project;
+pub(crate) mod project;
 mod releases;
 mod settings;
 mod slow;

@@ -5,6 +5,7 @@ mod acme;
 mod api;
 mod cluster;
 mod deletions;
+mod drill;
 mod istio;
 mod many_services;
 mod network;

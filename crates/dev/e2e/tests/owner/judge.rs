@@ -1,4 +1,4 @@
-//! The five rules of `docs/howto/running-a-database.md`, over what containers see and commands print. No I/O.
+//! The six rules of `docs/howto/running-a-database.md`, over what containers see and commands print. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,6 +10,7 @@ pub(crate) enum Rule {
     OneWriter,
     Undo,
     Consent,
+    Protected,
 }
 
 #[derive(Clone, Debug)]
@@ -34,6 +35,7 @@ impl fmt::Display for Fault {
             Rule::OneWriter => "3 (one writer, and plain containers reach the data or name its home)",
             Rule::Undo => "4 (a mistake can be undone)",
             Rule::Consent => "5 (consent is specific, and harmless commands need none)",
+            Rule::Protected => "6 (protected data stays so, and a restore gives what the table claimed)",
         };
         write!(f, "Rule {rule} is broken: {}", self.text)
     }
@@ -62,7 +64,7 @@ pub(crate) enum Reach {
     Everywhere,
     /// A plain container with a folder of the host.
     WhereTheDataIs,
-    /// A plain container with the project's own folder, with an anonymous volume, or on the laptop.
+    /// A plain container with the project's own folder, with an anonymous volume, or anything on the laptop.
     Nowhere,
 }
 
@@ -78,8 +80,8 @@ pub(crate) const GIVEN_UP: &str = "given-up";
 
 pub(crate) type Rows = BTreeSet<String>;
 
-#[derive(Default)]
-struct Ledger {
+#[derive(Clone, Default)]
+pub(crate) struct Ledger {
     acknowledged: Rows,
     /// Also has the rows whose writer ended before it answered.
     attempted: Rows,
@@ -115,6 +117,15 @@ impl Judge {
         if is_acknowledged {
             ledger.acknowledged.insert(row.to_owned());
         }
+    }
+
+    pub(crate) fn ledger(&self, name: &str) -> Ledger {
+        self.ledgers.get(name).cloned().unwrap_or_default()
+    }
+
+    /// Demands exactly the rows of an earlier time from now on.
+    pub(crate) fn rewind(&mut self, name: &str, earlier: Ledger) {
+        self.ledgers.insert(name.to_owned(), earlier);
     }
 
     pub(crate) fn allow_given_up_rows(&mut self, ledger: &str) {

@@ -1,7 +1,7 @@
 //! A generated owner does at random what owners do, with the real clients, and must never lose data by it.
 //!
 //! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`player`] acts it in a [`world`], where every
-//! container reports to the [`witness`], and the [`judge`] holds the reports against the five rules. How to search,
+//! container reports to the [`witness`], and the [`judge`] holds the reports against the six rules. How to search,
 //! replay and extend: `docs/howto/the-generated-owner.md`.
 
 mod actions;
@@ -124,6 +124,15 @@ mod with_compose {
     #[test]
     fn a_service_that_comes_with_a_renamed_one_needs_no_consent() {
         let story = "stack orders inherited; add-reader orders 3; rename-service inherited 1; roll-back orders 5";
+        if let Some(failure) = play(&story.parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
+    #[test]
+    fn protected_data_stays_so_and_comes_back_here_and_on_a_second_swarm() {
+        let story = "stack orders hostdir pgdata; protect orders 0; remove-volume orders 0; copy orders 0; \
+                     restore hostdir 0; restore pgdata 0; rehearse pgdata 0";
         if let Some(failure) = play(&story.parse().unwrap()) {
             panic!("{}", failure.report());
         }

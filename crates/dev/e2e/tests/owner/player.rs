@@ -1,12 +1,15 @@
 //! The owner's routines, of which actions are made: deploying, taking a risk, and checking that all is well.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use crate::owner::judge::{self, Keeper, Rule, Verdict};
 use crate::owner::project::{Face, Kind, Project, Service};
 use crate::owner::world::{MANAGER, NODES, World};
+
+/// It is never due in a story, except in the first minute of a leap day.
+pub(crate) const SCHEDULE: &str = "0 0 29 2 *";
 
 pub(crate) struct Owner {
     pub(crate) world: World,
@@ -15,6 +18,8 @@ pub(crate) struct Owner {
     expected: BTreeMap<(String, String, &'static str), Value>,
     /// The kinds that a plain container has run with.
     pub(crate) ran_outside: Vec<Kind>,
+    /// Names of the volumes that the owner has given a schedule.
+    pub(crate) protected: BTreeSet<String>,
     serial: usize,
 }
 
@@ -22,7 +27,14 @@ impl Owner {
     /// Returns `None` on dockerd.
     pub(crate) fn new(face: Face, kinds: &[Kind]) -> Option<Self> {
         let project = Project::new(face, kinds);
-        Some(Self { world: World::new()?, project, expected: BTreeMap::new(), ran_outside: Vec::new(), serial: 0 })
+        Some(Self {
+            world: World::new()?,
+            project,
+            expected: BTreeMap::new(),
+            ran_outside: Vec::new(),
+            protected: BTreeSet::new(),
+            serial: 0,
+        })
     }
 
     /// Returns a name that was not used before.
@@ -280,6 +292,16 @@ impl Owner {
     pub(crate) fn audit(&self) -> Verdict {
         self.world.until(Rule::StartsOnItsData, "all services run", || self.is_at_rest())?;
         self.world.witness().examine_all()?;
+        for name in &self.protected {
+            let is_protected = |row: &Value| {
+                row["Name"] == *name
+                    && row["Schedule"] == SCHEDULE
+                    && (row["Protection"] == "protected" || row["Protection"] == "pending")
+            };
+            self.world.until(Rule::Protected, &format!("{name} is still protected"), || {
+                self.world.protection().iter().any(is_protected)
+            })?;
+        }
         let config = json!(std::fs::read_to_string(self.world.path("nginx.conf")).ok());
         for service in &self.project.services {
             for task in self.world.tasks(&service.name) {

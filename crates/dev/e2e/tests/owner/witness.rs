@@ -28,6 +28,8 @@ pub(crate) struct Witness {
     pub(crate) judge: Judge,
     /// The first fault at a container's start.
     pub(crate) fault: Option<Fault>,
+    /// True while the laptop's tasks are those of a second swarm.
+    pub(crate) is_rehearsing: bool,
     connections: Vec<Connection>,
     starts: usize,
     rows: usize,
@@ -57,6 +59,9 @@ impl Witness {
     fn admit(&mut self, host: usize, stream: UnixStream) -> Verdict {
         self.starts += 1;
         let Some(mut connection) = Connection::open(self.starts, host, stream) else { return Ok(()) };
+        if self.is_rehearsing && host == LAPTOP {
+            connection.keeper.reach = Reach::Nowhere;
+        }
         let others = self.keepers();
         // A container that waited in the listener's queue may have ended before the others began.
         if !connection.is_open() {

@@ -200,7 +200,15 @@ impl World {
 
     /// Returns the rows of `skep volume ls`.
     pub(crate) fn volumes(&self) -> Vec<Value> {
-        let listed = self.ask("skep volume ls --format json").output;
+        self.rows("skep volume ls")
+    }
+
+    pub(crate) fn protection(&self) -> Vec<Value> {
+        self.rows("skep backup status")
+    }
+
+    fn rows(&self, command: &str) -> Vec<Value> {
+        let listed = self.ask(&format!("{command} --format json")).output;
         listed.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 

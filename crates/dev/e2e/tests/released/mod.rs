@@ -1,5 +1,6 @@
 //! This build replaces released ones in a swarm, host by host. The tests need the released programs, and fail without.
 
+mod backups;
 mod containers;
 mod hosts;
 mod resources;

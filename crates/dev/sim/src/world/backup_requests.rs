@@ -5,7 +5,7 @@ use skep_access::{
     admit,
 };
 use skep_model::Timestamp;
-use skep_model::backup::BackupTarget;
+use skep_model::backup::{BackupTarget, TargetSlot};
 use skep_model::resource::ONLY;
 use skep_store::{Batch, View};
 
@@ -39,7 +39,7 @@ impl BackupAction {
         loop {
             match admit(view, &Caller::OWNER, &intent, &facts) {
                 Ok(admitted) => return Some(admitted.batch),
-                Err(Denied::Lacks(Errand::ListSnapshots(names))) => {
+                Err(Denied::Lacks(Errand::ListSnapshots(_, names))) => {
                     let target = &view.get::<BackupTarget>(ONLY)?.spec.target;
                     let names = if names.is_empty() { targets.repositories(target) } else { names };
                     facts.listings.get_or_insert_default().extend(names.into_iter().map(|name| {
@@ -57,12 +57,13 @@ impl BackupAction {
     fn intent(&self, view: &View) -> Option<Intent> {
         Some(match self {
             Self::SetTarget { folder, has_schedule } => Intent::SetBackupTarget(Box::new(TargetWish {
+                slot: TargetSlot::First,
                 address: TargetAddress { url: folder.clone(), ..TargetAddress::default() },
                 schedule: if *has_schedule { schedule() } else { "off".to_owned() },
                 retention: "last=1".to_owned(),
                 recovery_key: recovery_key().printable().expose().to_owned(),
             })),
-            Self::RemoveTarget => Intent::RemoveBackupTarget,
+            Self::RemoveTarget => Intent::RemoveBackupTarget(TargetSlot::First),
             Self::BackUp(selection) => Intent::BackUp(selection.clone()),
             Self::Restore { selection, snapshot, node } => Intent::Restore(Box::new(RestoreWish {
                 selection: selection.clone(),
@@ -72,7 +73,7 @@ impl BackupAction {
                     Some(host) => node_of(view, *host)?.id.to_string(),
                     None => String::new(),
                 },
-                plan: String::new(),
+                ..RestoreWish::default()
             })),
             Self::Cancel(name) => Intent::CancelVolumeWork { name: name.clone() },
         })

@@ -34,6 +34,9 @@ pub(super) struct Change {
     pub(super) body: Bytes,
     /// Absolute paths of the project's data, which is not in the body.
     pub(super) local_data: Vec<String>,
+    pub(super) replaces_data: bool,
+    /// True if the user must confirm the plan.
+    pub(super) asks: bool,
 }
 
 /// The reason why a request has no reply.
@@ -69,7 +72,12 @@ impl Change {
                 self.local_data.join(", ")
             );
         }
-        decode(&reply)
+        let plan: StackPlan = decode(&reply)?;
+        anyhow::ensure!(
+            !self.replaces_data || !plan.data.changes.is_empty(),
+            "the manager's release of skep cannot roll data back: upgrade the swarm first"
+        );
+        Ok(plan)
     }
 
     /// Prints the plan, and returns the exit code.
@@ -100,6 +108,9 @@ impl Change {
             to_stdout(&words::data(&plan.data));
         } else {
             to_stdout(&[vec![Line::default()], words::plan(&plan), vec![Line::default()]].concat());
+        }
+        if self.asks {
+            crate::consent::ask()?;
         }
         // With another basis the change will be refused.
         if basis.is_none_or(|basis| basis == plan.basis) {

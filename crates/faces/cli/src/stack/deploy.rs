@@ -55,6 +55,9 @@ pub struct DeployFlags {
     /// After a failure, also roll back services whose new version has run on a volume
     #[arg(long)]
     rollback_writers: bool,
+    /// Take no backup of the protected volumes before a migration, or before their writer gets a new image
+    #[arg(long)]
+    no_backup: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     basis: Option<String>,
@@ -109,6 +112,7 @@ pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8>
         }
     }
     let mut change = Box::pin(read(api, &flags.input, &flags.follow, true, Form::of(flags.wait))).await?;
+    change.parameters.extend(flags.no_backup.then(|| ("no-backup", "1".to_owned())));
     change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
     Box::pin(change.carry_out(api, flags.basis.as_deref(), flags.wait)).await
 }
@@ -136,6 +140,8 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.leave.parameters());
     if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
         return Ok(Change {
+            replaces_data: false,
+            asks: false,
             stack: stack.clone(),
             routes: ["git/plan", "git"],
             parameters,
@@ -168,6 +174,8 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     let services = translation.wish.services.values();
     let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
     Ok(Change {
+        replaces_data: false,
+        asks: false,
         routes: ["plan", "deploy"],
         parameters,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },

@@ -1,4 +1,4 @@
-//! `skep volume backup`, `snapshots` and `restore`.
+//! `skep backup now`, `snapshots` and `restore`.
 
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
@@ -12,8 +12,22 @@ use crate::complete;
 use crate::consent::{self, Consent};
 use crate::format::List;
 
+/// The target that a command reads. It is shown as a part of a query.
+#[derive(Args, Clone, Copy)]
+pub struct Which {
+    /// Use the second target
+    #[arg(long)]
+    pub(crate) second: bool,
+}
+
+impl std::fmt::Display for Which {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "second={}", u8::from(self.second))
+    }
+}
+
 #[derive(Args)]
-#[command(group(ArgGroup::new("choice").required(true).args(["volumes", "stack", "all"])))]
+#[command(group(ArgGroup::new("choice").args(["volumes", "stack", "all"])))]
 pub struct BackupArgs {
     /// Names of volumes, or _swarm for the swarm's state
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
@@ -21,9 +35,12 @@ pub struct BackupArgs {
     /// Back up the volumes of this stack
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
     stack: Option<String>,
-    /// Back up all volumes that have a home
+    /// Back up all volumes that have a home; this is the default
     #[arg(long)]
     all: bool,
+    /// Count the named volumes' dumps even if they have shrunk to less than half
+    #[arg(long, requires = "volumes")]
+    accept_smaller: bool,
     #[command(flatten)]
     waiting: Waiting,
 }
@@ -38,6 +55,8 @@ pub struct SnapshotsArgs {
     stack: Option<String>,
     #[command(flatten)]
     list: List,
+    #[command(flatten)]
+    which: Which,
 }
 
 // No value may be empty: `--as "$UNSET"` would restore in place.
@@ -53,7 +72,7 @@ pub struct RestoreArgs {
     /// Restore all volumes in the target
     #[arg(long)]
     all: bool,
-    /// Id from `skep volume snapshots`; with --stack or --all it chooses the moment [default: the newest]
+    /// Id from `skep backup ls`; with --stack or --all it chooses the moment [default: the newest]
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new(), add = complete::snapshots())]
     snapshot: Option<String>,
     /// Make a new volume with this name, and leave the present data alone
@@ -63,6 +82,18 @@ pub struct RestoreArgs {
     /// Node that gets the data [default: the home if it is up, or else a node that can run the services]
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
     node: Option<String>,
+    /// Restore only this file or folder, from the volume's root, while the tasks run
+    #[arg(long, conflicts_with_all = ["stack", "all", "new_name", "node"], value_parser = NonEmptyStringValueParser::new())]
+    path: Option<String>,
+    /// Command that reads a hook's dump into a new, empty database [default: the label skep.backup.hook.load]
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["stack", "all", "new_name", "path"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    load: Option<String>,
+    /// Take the snapshots of another swarm, as `skep backup ls` names it
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    from_swarm: Option<String>,
+    #[command(flatten)]
+    which: Which,
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
@@ -103,22 +134,30 @@ pub(crate) async fn snapshots(api: &Api, volumes: &[String], stack: Option<&str>
     api.call_patiently("GET", &snapshots_path(volumes, stack), &()).await
 }
 
-pub(super) async fn back_up(api: &Api, arguments: BackupArgs) -> anyhow::Result<()> {
-    let BackupArgs { volumes, stack, all, waiting } = arguments;
-    let started = request_backup(api, &BackupRequest { volumes, stack: stack.unwrap_or_default(), all }).await?;
+pub(crate) async fn back_up(api: &Api, arguments: BackupArgs) -> anyhow::Result<()> {
+    let BackupArgs { volumes, stack, all, accept_smaller, waiting } = arguments;
+    let all = all || (volumes.is_empty() && stack.is_none());
+    let started =
+        request_backup(api, &BackupRequest { volumes, stack: stack.unwrap_or_default(), all, accept_smaller }).await?;
     consent::explain(&started.consequences);
-    waiting.finish(api, &started.run_id).await
+    let first = waiting.finish(api, &started.run_id).await;
+    if started.second_run_id.is_empty() {
+        return first;
+    }
+    eprintln!("To the second target:");
+    first.and(waiting.finish(api, &started.second_run_id).await)
 }
 
-pub(super) async fn list(api: &Api, arguments: SnapshotsArgs) -> anyhow::Result<()> {
-    let found = snapshots(api, &arguments.volumes, arguments.stack.as_deref()).await?;
-    let columns = ["ID", "Volume", "Time", "Age", "Consistency", "Size", "Files", "Host"];
+pub(crate) async fn list(api: &Api, arguments: SnapshotsArgs) -> anyhow::Result<()> {
+    let path = format!("{}&{}", snapshots_path(&arguments.volumes, arguments.stack.as_deref()), arguments.which);
+    let found: SnapshotList = api.call_patiently("GET", &path, &()).await?;
+    let columns = ["ID", "Volume", "Time", "Age", "Consistency", "Size", "Files", "Host", "Swarm", "Remark"];
     arguments.list.print(&columns, found.snapshots.iter().map(ListedSnapshot::from))?;
     ensure!(found.problems.is_empty(), found.problems.join("\n"));
     Ok(())
 }
 
-pub(super) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result<()> {
+pub(crate) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result<()> {
     let request = RestoreRequest {
         volume: arguments.volume.unwrap_or_default(),
         stack: arguments.stack.unwrap_or_default(),
@@ -128,6 +167,10 @@ pub(super) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result
         node: arguments.node.unwrap_or_default(),
         dry_run: !arguments.consent.force,
         plan: String::new(),
+        second: arguments.which.second,
+        from_swarm: arguments.from_swarm.unwrap_or_default(),
+        path: arguments.path.unwrap_or_default(),
+        load: arguments.load.unwrap_or_default(),
     };
     let mut started = request_restore(api, &request).await?;
     consent::explain(&started.consequences);

@@ -26,10 +26,10 @@ pub(crate) async fn follow(api: &Api, id: &str, quiet: bool) -> anyhow::Result<R
 }
 
 fn subject(job: &JobRow) -> &str {
-    if job.volume == SWARM_STATE { "the swarm's state" } else { &job.volume }
+    skep_model::backup::subject(&job.volume)
 }
 
-fn step(job: &JobRow) -> Step {
+pub(crate) fn step(job: &JobRow) -> Step {
     Step {
         phase: format!("{} {}", job.volume, job.state),
         text: format!("{}: {}", subject(job), job.progress),

@@ -82,7 +82,7 @@ fn standby_cell(standby: &StandbyRow) -> String {
     }
 }
 
-/// A row of `skep volume snapshots`.
+/// A row of `skep backup ls`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ListedSnapshot<'a> {
@@ -104,6 +104,8 @@ pub(crate) struct ListedSnapshot<'a> {
     files: u64,
     pub(crate) host: &'a str,
     companions: &'a [String],
+    swarm: String,
+    remark: &'a str,
 }
 
 impl<'a> From<&'a SnapshotRow> for ListedSnapshot<'a> {
@@ -111,6 +113,8 @@ impl<'a> From<&'a SnapshotRow> for ListedSnapshot<'a> {
         Self {
             id: format!("{:.8}", snapshot.id),
             full_id: &snapshot.id,
+            swarm: format!("{:.8}", snapshot.swarm),
+            remark: &snapshot.remark,
             volume: &snapshot.volume,
             stack: &snapshot.stack,
             revision: snapshot.revision,
@@ -175,7 +179,7 @@ pub(crate) fn details(volume: &VolumeRow) -> Vec<String> {
     lay_out(facts)
 }
 
-/// Lays the target out for `skep backup-target inspect`.
+/// Lays the target out for `skep backup target inspect`.
 pub(crate) fn target(target: &TargetRow) -> Vec<String> {
     let mut facts = vec![
         ("URL", target.url.clone()),

@@ -6,20 +6,24 @@ import { backUpAction, backupState, jobBar, Runs, Snapshots, SWARM_STATE } from 
 import { copyable, empty, facts, heading, tabs } from "../parts/basics.js";
 import { action, ask, field } from "../parts/dialog.js";
 import { Consequences, sentences } from "../parts/previews.js";
+import { Protection } from "../parts/protection.js";
 
 const TARGET = "/skep/backup-target";
 const OPTIONAL = { required: false, spellcheck: false, autocomplete: "off" };
 
-/** @param {TargetRow} [target] */
-function targetForm(target) {
+/**
+ * @param {TargetRow} [target]
+ * @param {boolean} [second]
+ */
+function targetForm(target, second) {
   return html`
     ${field("URL", { spellcheck: false, defaultValue: target?.URL })}
     <small>
       <code>/FOLDER</code> that is the same on every node, <code>s3:https://HOST/BUCKET/PREFIX</code> or${" "}
       <code>sftp://USER@HOST/PATH</code>. ${target && "With the same URL, an empty field keeps its value."}
     </small>
-    ${field("Schedule", { ...OPTIONAL, defaultValue: target?.Schedule, placeholder: "@daily, 30 2 * * * (UTC) or off" })}
-    ${field("Keep", { ...OPTIONAL, defaultValue: target?.Keep, placeholder: "such as daily=7,weekly=4" })}
+    ${!second && field("Schedule", { ...OPTIONAL, defaultValue: target?.Schedule, placeholder: "@daily, 30 2 * * * (UTC) or off" })}
+    ${!second && field("Keep", { ...OPTIONAL, defaultValue: target?.Keep, placeholder: "such as daily=7,weekly=4" })}
     ${field("Recovery key", { ...OPTIONAL, type: "password", placeholder: "only for a target that has backups" })}
     <details>
       <summary>S3</summary>
@@ -48,6 +52,7 @@ function targetForm(target) {
 async function setTarget(values) {
   const { RecoveryKey, Warnings } = await put(TARGET, {
     URL: values.URL.trim(),
+    Second: values.Second,
     Schedule: values.Schedule,
     Keep: values.Keep,
     RecoveryKey: values["Recovery key"],
@@ -65,12 +70,12 @@ async function setTarget(values) {
   return "The backup target is set.";
 }
 
-const removeAction = () =>
+const removeAction = (second = false) =>
   action(
     "Remove",
-    "the target",
-    html`<${Consequences} dryRun=${() => remove(`${TARGET}?dryRun=1`).then((response) => response.json())} />`,
-    () => remove(TARGET),
+    second ? "the second target" : "the target",
+    html`<${Consequences} dryRun=${() => remove(`${TARGET}?dryRun=1&second=${second}`).then((response) => response.json())} />`,
+    () => remove(`${TARGET}?second=${second}`),
   );
 
 /** @param {PageProps} props */
@@ -84,12 +89,18 @@ export function Backups({ path }) {
         "Nothing is backed up.",
         "The swarm has no backup target. An admin sets one: a folder, S3 or SFTP.",
       ),
+      html`<${Protection} trigger=${swarm.Index} />`,
     ];
   }
+  const second = swarm.BackupTarget.get("second");
+  const setSecond = action(second ? "Change" : "Add", "the second target", targetForm(second, true), (values) =>
+    setTarget({ ...values, Second: true }),
+  );
   const lastBackups = [target.SwarmState, ...[...swarm.Volumes.values()].map((volume) => volume.Backup)];
   const trigger = lastBackups.map((backup) => backup?.LastGood?.ID).join();
   return html`
     ${heading("Backups", isOperator() && backUpAction("volumes", { All: true }))}
+    <${Protection} trigger=${swarm.Index} />
     <div class="row">
       <h2>Target</h2>
       ${isAdmin() && [action("Change", "the target", targetForm(target), setTarget), removeAction()]}
@@ -103,6 +114,11 @@ export function Backups({ path }) {
       Keep: target.Keep,
     })}
     <div class="row">
+      <h2>Second target</h2>
+      ${isAdmin() && [setSecond, second && removeAction(true)]}
+    </div>
+    ${facts({ URL: second?.URL ?? "none" })}
+    <div class="row">
       <h2>The swarm's state</h2>
       ${isAdmin() && backUpAction("the swarm's state", { Volumes: [SWARM_STATE] })}
     </div>
@@ -110,5 +126,6 @@ export function Backups({ path }) {
     ${tabs("#/backups", path[0], {
       Runs: html`<${Runs} trigger=${swarm.Index} />`,
       Snapshots: isOperator() && html`<${Snapshots} query="" trigger=${trigger} />`,
+      Second: second && isOperator() && html`<${Snapshots} key="second" query="" trigger=${trigger} second />`,
     })}`;
 }

@@ -1,5 +1,6 @@
 // The backups of a volume or of the swarm's state: their state, their snapshots, and the actions that begin a run.
-import { isAdmin, post } from "../lib/api.js";
+import { useState } from "preact/hooks";
+import { isAdmin, post, withSession } from "../lib/api.js";
 import { age, bytes, date } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
@@ -59,10 +60,65 @@ export const backUpAction = (object, choice) =>
   );
 
 /**
- * Asks for the options, and then shows the daemon's plan, which the confirmed request must still match.
- * @param {SnapshotRow} snapshot
+ * Shows the daemon's plan, which the confirmed request must still match.
+ * @param {string} title
+ * @param {Json} request
  */
-function restoreAction(snapshot) {
+async function review(title, request) {
+  const { Consequences, Plan } = await post(`${RUNS}/restore`, { ...request, DryRun: true });
+  const run = () => post(`${RUNS}/restore`, { ...request, Plan }).then(() => "The restore is requested.");
+  ask({ title, verb: "Restore", body: sentences(Consequences), run });
+  return "";
+}
+
+/** @param {{ snapshot: SnapshotRow, second: boolean }} props */
+function Files({ snapshot, second }) {
+  const [folder, setFolder] = useState("");
+  /**
+   * @param {string} route
+   * @param {string} path
+   */
+  const url = (route, path) =>
+    `/skep/snapshots/${snapshot.Volume}/${route}?${new URLSearchParams({ snapshot: snapshot.ID, path, second: `${second}` })}`;
+  /** @type {{ data?: SnapshotFile[], error?: string }} */
+  const { data, error } = useGet(url("files", folder), "");
+  /** @param {SnapshotFile} file */
+  function link({ Kind, Path }) {
+    if (Kind === "folder") return button(`${Path}/`, () => setFolder(Path));
+    return Kind === "file" ? html`<a href=${withSession(url("file", Path))} download>${Path}</a>` : Path;
+  }
+  /** @param {SnapshotFile} file */
+  function restore({ Path }) {
+    const title = `Restore ${Path}`;
+    const run = () => review(title, { Volume: snapshot.Volume, Snapshot: snapshot.ID, Path, Second: second });
+    return button(
+      "Restore",
+      () => ask({ title, verb: "Review", body: "The other files stay as they are.", run }),
+      Path,
+    );
+  }
+  /** @type {Column<SnapshotFile>[]} */
+  const columns = [
+    ["Path", (file) => file.Path, link],
+    sizeColumn("Size", (file) => file.Bytes),
+    dateColumn("Modified", (file) => file.Modified),
+  ];
+  return [
+    folder && button("Up", () => setFolder(folder.split("/").slice(0, -1).join("/"))),
+    table(
+      "files of the snapshot",
+      { data: data?.map((file) => ({ ...file, id: file.Path })), error },
+      columns,
+      snapshot.Consistency === "hook" ? undefined : restore,
+    ),
+  ];
+}
+
+/**
+ * @param {SnapshotRow} snapshot
+ * @param {boolean} second
+ */
+function restoreAction(snapshot, second) {
   const object = `${snapshot.Volume} from ${shortId(snapshot)}`;
   const title = `Restore ${object}`;
   const form = html`
@@ -74,23 +130,25 @@ function restoreAction(snapshot) {
       </select>
     </label>`;
   /** @param {Json} values */
-  async function review(values) {
-    const request = { Volume: snapshot.Volume, Snapshot: snapshot.ID, As: values["New name"], Node: values.Node };
-    const { Consequences, Plan } = await post(`${RUNS}/restore`, { ...request, DryRun: true });
-    const run = () => post(`${RUNS}/restore`, { ...request, Plan }).then(() => "The restore is requested.");
-    ask({ title, verb: "Restore", body: sentences(Consequences), run });
-    return "";
-  }
-  return button("Restore", () => ask({ title, verb: "Review", body: form, run: review }), object);
+  const run = (values) =>
+    review(title, {
+      Volume: snapshot.Volume,
+      Snapshot: snapshot.ID,
+      As: values["New name"],
+      Node: values.Node,
+      Second: second,
+    });
+  return button("Restore", () => ask({ title, verb: "Review", body: form, run }), object);
 }
 
 /**
  * Reads the snapshots from the target, and again whenever `trigger` changes.
- * @param {{ query: string, trigger: string }} props
+ * @param {{ query: string, trigger: string, second?: boolean }} props
  */
-export function Snapshots({ query, trigger }) {
+export function Snapshots({ query, trigger, second = false }) {
+  const [opened, open] = useState(/** @type {SnapshotRow | null} */ (null));
   /** @type {{ data?: { Snapshots: SnapshotRow[], Problems: string[] }, error?: string }} */
-  const { data, error } = useGet(`/skep/snapshots?${query}`, trigger);
+  const { data, error } = useGet(`/skep/snapshots?${query}&second=${second}`, trigger);
   /** @type {Column<SnapshotRow>[]} */
   const columns = [
     ["ID", shortId],
@@ -101,10 +159,23 @@ export function Snapshots({ query, trigger }) {
     ["Files", (snapshot) => snapshot.Files],
     ["Host", (snapshot) => snapshot.Host],
     ["Revision", (snapshot) => snapshot.Revision || ""],
+    ["Remark", (snapshot) => snapshot.Remark],
   ];
   const newestFirst = data?.Snapshots.toSorted((a, b) => Date.parse(b.Moment) - Date.parse(a.Moment));
   /** @param {SnapshotRow} snapshot */
-  const actions = (snapshot) => snapshot.Volume !== SWARM_STATE && restoreAction(snapshot);
+  const actions = (snapshot) =>
+    snapshot.Volume !== SWARM_STATE && [
+      button("Files", () => open(snapshot), `of ${snapshot.Volume} in ${shortId(snapshot)}`),
+      restoreAction(snapshot, second),
+    ];
+  if (opened) {
+    return html`
+      <div class="row">
+        <h2>${opened.Volume} in ${shortId(opened)}</h2>
+        ${button("All snapshots", () => open(null))}
+      </div>
+      <${Files} snapshot=${opened} second=${second} />`;
+  }
   return [
     failure(data?.Problems.join("\n")),
     table("snapshots", { data: newestFirst, error }, columns, isAdmin() ? actions : undefined),

@@ -1,7 +1,7 @@
 //! The metrics of volumes that have a home, with their backups and standbys. Every manager reports all of them.
 
 use skep_model::Timestamp;
-use skep_model::backup::SWARM_STATE;
+use skep_model::backup::{SWARM_STATE, TargetSlot};
 use skep_model::overview::{BackupRow, VolumeRow};
 use skep_os::clock::now;
 use skep_store::View;
@@ -45,10 +45,18 @@ impl Page {
             self.sample("skep_volume_info", &labels, 1);
         }
         self.readings(&READINGS, &Vec::from_iter(volumes.iter().map(|volume| (volume.name.as_str(), volume))));
-        let target = skep_monitor::backups::target(view, now());
+        let target = skep_monitor::backups::target(view, TargetSlot::First, now());
         let of_volumes = volumes.iter().filter_map(|volume| Some((volume.name.as_str(), volume.backup.as_ref()?)));
         let of_state = target.as_ref().map(|target| (SWARM_STATE, &target.swarm_state));
         self.readings(&BACKUP_READINGS, &Vec::from_iter(of_volumes.chain(of_state)));
+        self.declare("skep_data_info", "gauge");
+        for row in skep_monitor::protection::status(view, now()).data {
+            self.sample(
+                "skep_data_info",
+                &[("name", &*row.name), ("kind", &row.kind), ("protection", &row.protection)],
+                1,
+            );
+        }
     }
 
     /// Each row has the name of its volume.

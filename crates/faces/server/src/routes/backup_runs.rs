@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::{Intent, RestoreWish, Selection};
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
+use skep_model::backup::TargetSlot;
 use skep_model::overview::RunRow;
 use skep_monitor::runs;
 
@@ -49,18 +50,33 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
 }
 
 async fn back_up(door: Door, OwnJson(body): OwnJson<BackupRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
-    start(&door, Intent::BackUp(Selection::new(body.volumes, body.stack, body.all)?), false).await
+    let intent = if body.accept_smaller { Intent::BackUpSmaller } else { Intent::BackUp };
+    start(&door, intent(Selection::new(body.volumes, body.stack, body.all)?), false).await
 }
 
 async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
-    let RestoreRequest { volume, stack, all, snapshot, new_name, node, dry_run, plan } = body;
+    let RestoreRequest { volume, stack, all, snapshot, new_name, node, dry_run, plan, second, from_swarm, path, load } =
+        body;
     let volumes = Vec::from_iter(Some(volume).filter(|name| !name.is_empty()));
-    let wish = RestoreWish { selection: Selection::new(volumes, stack, all)?, snapshot, new_name, node, plan };
+    let wish = RestoreWish {
+        selection: Selection::new(volumes, stack, all)?,
+        snapshot,
+        new_name,
+        node,
+        plan,
+        slot: TargetSlot::second_if(second),
+        swarm: from_swarm,
+        path,
+        load,
+    };
     start(&door, Intent::Restore(Box::new(wish)), dry_run).await
 }
 
 async fn start(door: &Door, intent: Intent, is_dry_run: bool) -> Result<(StatusCode, Json<RunStarted>)> {
     let reply = door.write_or_try(intent, is_dry_run).await?;
     let run_id = if is_dry_run { String::new() } else { reply.id };
-    Ok((StatusCode::ACCEPTED, Json(RunStarted { run_id, consequences: reply.warnings, plan: reply.plan })))
+    Ok((
+        StatusCode::ACCEPTED,
+        Json(RunStarted { run_id, second_run_id: reply.second_run, consequences: reply.warnings, plan: reply.plan }),
+    ))
 }

@@ -5,8 +5,9 @@ use axum::extract::State;
 use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetWish, VisibleSnapshots};
 use skep_api::backup::{SetTargetRequest, SnapshotList, TargetAccess, TargetSet};
 use skep_api::volume_home::Effect;
+use skep_model::backup::TargetSlot;
 use skep_model::overview::TargetRow;
-use skep_monitor::runs::snapshot_row;
+use skep_monitor::runs::listed_snapshot;
 use skep_node::node_error;
 use skep_os::clock::now;
 
@@ -19,10 +20,17 @@ use crate::state::ServerState;
 /// Size limit of a body with a target's address and keys.
 pub(super) const TARGET_BYTES: usize = 32 << 10;
 
+pub(super) const SECOND: &str = "With `1`, the second target is meant.";
+
+pub(super) fn slot(query: &Params) -> TargetSlot {
+    TargetSlot::second_if(query.flag("second"))
+}
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/backup-target", Need::Read, inspect).manual(
             doc("Describes the backup target, without its keys, and the backups of the swarm's state.")
+                .query("second", SECOND)
                 .returns::<TargetRow>(),
         ),
         put("/skep/backup-target", Need::Admin, set).body(TARGET_BYTES).manual(
@@ -33,12 +41,14 @@ pub(crate) fn routes() -> Vec<Route> {
         delete("/skep/backup-target", Need::Admin, remove).body(FORM_BYTES).manual(
             doc("Removes the backup target from the swarm. Its backups stay.")
                 .query("dryRun", "With `1`, checks the request and describes its effect, but changes nothing.")
+                .query("second", SECOND)
                 .returns::<Effect>(),
         ),
         get("/skep/snapshots", Need::AnyStack, snapshots).manual(
             doc("Lists the snapshots in the backup target; for an operator, those of the role's stacks.")
                 .query("volume", "A volume's name. It may be repeated up to 100 times.")
                 .query("stack", "A stack's name, instead of volumes.")
+                .query("second", SECOND)
                 .returns::<SnapshotList>(),
         ),
     ]
@@ -49,21 +59,33 @@ pub(super) fn address(url: String, access: TargetAccess) -> TargetAddress {
     TargetAddress { url, access_key, secret_key, region, virtual_host, ssh_key, host_key }
 }
 
-async fn inspect(State(state): State<ServerState>) -> Result<Json<TargetRow>> {
-    let row = skep_monitor::backups::target(&state.node().view_with_homes()?, now());
-    row.map(Json).ok_or_else(|| ApiError::not_found(NO_BACKUP_TARGET))
+async fn inspect(State(state): State<ServerState>, query: Params) -> Result<Json<TargetRow>> {
+    let row = skep_monitor::backups::target(&state.node().view_with_homes()?, slot(&query), now());
+    row.map(Json).ok_or_else(|| {
+        ApiError::not_found(if slot(&query).is_first() {
+            NO_BACKUP_TARGET
+        } else {
+            "the swarm has no second backup target"
+        })
+    })
 }
 
 async fn set(door: Door, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Json<TargetSet>> {
-    let SetTargetRequest { url, access, schedule, keep, recovery_key } = body;
-    let wish = TargetWish { address: address(url, access), schedule, retention: keep, recovery_key };
+    let SetTargetRequest { url, access, schedule, keep, recovery_key, second } = body;
+    let wish = TargetWish {
+        slot: TargetSlot::second_if(second),
+        address: address(url, access),
+        schedule,
+        retention: keep,
+        recovery_key,
+    };
     let reply = door.write(Intent::SetBackupTarget(Box::new(wish))).await?;
     let recovery_key = reply.recovery_key.map(|key| key.expose().to_owned()).unwrap_or_default();
     Ok(Json(TargetSet { recovery_key, warnings: reply.warnings }))
 }
 
 async fn remove(door: Door, query: Params) -> Result<Json<Effect>> {
-    let reply = door.write_or_try(Intent::RemoveBackupTarget, query.flag("dryRun")).await?;
+    let reply = door.write_or_try(Intent::RemoveBackupTarget(slot(&query)), query.flag("dryRun")).await?;
     Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
 }
 
@@ -71,10 +93,11 @@ async fn snapshots(State(state): State<ServerState>, door: Door, query: Params) 
     let (volumes, stack) = (query.all("volume"), query.text("stack"));
     let selection = Selection::new(volumes.to_vec(), stack.to_owned(), volumes.is_empty() && stack.is_empty())?;
     let view = state.node().view()?;
-    let caller = door.caller();
+    let (caller, slot, lineage) = (door.caller(), slot(&query), view.lineage());
     let query = SnapshotQuery::new(&view, &caller, &selection).map_err(|denied| door.error(node_error(denied)))?;
     let VisibleSnapshots { snapshots, problems } =
-        query.select(state.node().backup_catalog(query.repositories()).await?);
-    let snapshots = snapshots.iter().map(|(volume, snapshot)| snapshot_row(volume, snapshot)).collect();
+        query.select(state.node().backup_catalog(slot, query.repositories()).await?);
+    let snapshots =
+        snapshots.iter().map(|(volume, snapshot)| listed_snapshot(&lineage, volume, snapshot, now())).collect();
     Ok(Json(SnapshotList { snapshots, problems }))
 }

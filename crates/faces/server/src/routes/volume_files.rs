@@ -79,16 +79,17 @@ async fn list(
 
 async fn download(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
     let (files, path) = (VolumeFiles::open(state.volumes(), &name).await?, path(&query));
+    let (file, files, path) = try_blocking(move || files.read(&path).map(|file| (file, files, path))).await?;
+    Ok(attachment(&path, file, Some(files)))
+}
+
+/// Sends a file for download. The stream keeps its `volume` mounted.
+pub(super) fn attachment(path: &std::path::Path, file: std::fs::File, volume: Option<VolumeFiles>) -> Response {
     let name = percent_encode(path.file_name().unwrap_or_default().as_encoded_bytes(), NON_ALPHANUMERIC);
     let disposition = format!("attachment; filename*=UTF-8''{name}");
-    let (file, files) = try_blocking(move || files.read(&path).map(|file| (file, files))).await?;
-    // The stream keeps the volume mounted.
-    let chunks = ReaderStream::with_capacity(tokio::fs::File::from(file), 64 << 10).inspect(move |_| _ = &files);
-    Ok((
-        [("content-type", "application/octet-stream"), ("content-disposition", &disposition)],
-        Body::from_stream(chunks),
-    )
-        .into_response())
+    let chunks = ReaderStream::with_capacity(tokio::fs::File::from(file), 64 << 10).inspect(move |_| _ = &volume);
+    let headers = [("content-type", "application/octet-stream"), ("content-disposition", &disposition)];
+    (headers, Body::from_stream(chunks)).into_response()
 }
 
 async fn upload(

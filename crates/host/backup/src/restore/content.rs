@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use rustic_core::repofile::Metadata;
 use rustic_core::{FileType, Id};
+use rustix::process::{Resource, getrlimit};
 use skep_os::locked;
 
 use super::{entry, unwritable};
@@ -20,9 +21,11 @@ use crate::error::{Error, Result};
 use crate::repository::Session;
 
 const WORKERS: usize = 4;
-/// Limits of a batch. Each worker can hold the files of one, which stays below the usual limit of 1,024 open files.
-const BATCH_BYTES: u64 = 8 << 20;
-const BATCH_PIECES: usize = 96;
+/// Limits of a batch. It holds a whole pack.
+const BATCH_BYTES: u64 = 24 << 20;
+const BATCH_PIECES: u64 = 8192;
+/// Each worker holds the files of one batch open, so a batch gets this fraction of the process's limit.
+const SHARE_OF_OPEN_FILES: u64 = 10;
 /// Unused bytes between two pieces that cost less than another request.
 const MAX_GAP_BYTES: u64 = 64 << 10;
 /// Limit of a piece. restic's have at most 8 MiB.
@@ -63,14 +66,25 @@ struct Request {
 pub(super) struct Queue {
     batch: Vec<Piece>,
     batch_bytes: u64,
+    max_pieces: usize,
     requests: SyncSender<Request>,
 }
 
 impl Queue {
     pub(super) fn push(&mut self, piece: Piece) -> Result<()> {
         self.batch_bytes += piece.in_pack.end - piece.in_pack.start;
+        let pack = piece.pack;
         self.batch.push(piece);
-        if self.batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_PIECES { self.flush() } else { Ok(()) }
+        if self.batch_bytes < BATCH_BYTES && self.batch.len() < self.max_pieces {
+            return Ok(());
+        }
+        // More pieces of the last pack will follow, so it waits for the next batch.
+        let has_others = self.batch.iter().any(|piece| piece.pack != pack);
+        let waiting = Vec::from_iter(self.batch.extract_if(.., |piece| has_others && piece.pack == pack));
+        self.flush()?;
+        self.batch_bytes = waiting.iter().map(|piece| piece.in_pack.end - piece.in_pack.start).sum();
+        self.batch = waiting;
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -103,7 +117,9 @@ pub(super) fn fetch(session: &Session, fill: impl FnOnce(&mut Queue) -> Result<(
                 }
             });
         }
-        let mut queue = Queue { batch: Vec::new(), batch_bytes: 0, requests };
+        let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let max_pieces = BATCH_PIECES.min(open_files / SHARE_OF_OPEN_FILES) as usize;
+        let mut queue = Queue { batch: Vec::new(), batch_bytes: 0, max_pieces, requests };
         if let Err(error) = fill(&mut queue).and_then(|()| queue.flush()) {
             watch.fail(error);
         }

@@ -4,6 +4,7 @@
 //! logs an owner that it could not set. So `tree.rs` walks the snapshot and creates the entries, `content.rs` fetches
 //! and checks their data, and `entry.rs` has the system calls.
 
+mod browse;
 mod content;
 mod entry;
 mod tree;
@@ -17,28 +18,36 @@ use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use skep_model::backup::Snapshot;
 
+pub(crate) use self::browse::browse;
 use crate::error::{Error, ErrorKind, Result};
 use crate::job::{Outcome, Phase};
-use crate::lock::Lock;
 use crate::repository::Session;
 use crate::scratch::{Scratch, staging_path};
 use crate::snapshot::{self, DATA_FOLDER};
 
+/// Writes nothing to the target, not even a lock. A prune beside it can remove data, but cannot change it.
 pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Outcome> {
     let staging = Staging::create(folder)?;
-    let lock = Lock::take_for_reading(session);
+
     let file = session.snapshot(id)?;
     let needed = snapshot::disk_bytes(&file).unwrap_or(0);
     staging.scratch.ensure_room(needed).map_err(|error| unwritable(folder, &error))?;
     let snapshot = read(session, &file, Some(&staging))?;
-    drop(lock);
+
     staging.move_to(folder).map_err(|error| unwritable(folder, &error))?;
     Ok(Outcome::Restored { snapshot })
 }
 
+pub(crate) fn extract(session: &Session, id: &str, path: &str, folder: &Path) -> Result<Outcome> {
+    let staging = Staging::create(folder)?;
+    let file = session.snapshot(id)?;
+    tree::extract(session, file.tree, path, Some(&staging))?;
+    staging.move_to(folder).map_err(|error| unwritable(folder, &error))?;
+    Ok(Outcome::Restored { snapshot: snapshot::read(&file) })
+}
+
 /// Writes only if half of the disk's room stays free, since nobody has asked for a test restore.
 pub(crate) fn verify(session: &Session, id: &str, scratch: Option<&Path>) -> Result<Outcome> {
-    let _lock = Lock::take_for_reading(session);
     let file = session.snapshot(id)?;
     let staging = match scratch.zip(snapshot::disk_bytes(&file)) {
         Some((folder, needed)) => Staging::create_if_room(folder, needed.saturating_mul(2))?,
@@ -54,7 +63,7 @@ fn read(session: &Session, file: &SnapshotFile, staging: Option<&Staging>) -> Re
         progress.phase = Phase::Restoring;
         progress.total_bytes = file.summary.is_some().then_some(snapshot.bytes);
     });
-    tree::extract(session, file.tree, staging)?;
+    tree::extract(session, file.tree, "", staging)?;
     let restored = watch.progress();
     // A summary of restic's own counts other things, or is missing.
     if snapshot.consistency.is_some() && file.summary.is_some() {

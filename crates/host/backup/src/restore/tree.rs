@@ -7,11 +7,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustic_core::repofile::{Metadata, Node, NodeType};
+use rustic_core::repofile::{Node, NodeType};
 use rustic_core::{IndexedFullStatus, TreeId};
 use rustix::fs::{AtFlags, linkat};
 use rustix::io::Errno;
 
+use super::browse::find;
 use super::content::{self, Output, Piece, Queue};
 use super::{Staging, entry, unwritable};
 use crate::cipher::sha256;
@@ -20,19 +21,23 @@ use crate::repository::Session;
 use crate::snapshot::DATA_FOLDER;
 use crate::walk::MAX_DEPTH;
 
-/// Creates the snapshot's files as `_data` in the staging folder.
-pub(super) fn extract(session: &Session, root: TreeId, staging: Option<&Staging>) -> Result<()> {
+/// Creates the snapshot's files as `_data` in the staging folder: all, or the relative path `only`.
+pub(super) fn extract(session: &Session, root: TreeId, only: &str, staging: Option<&Staging>) -> Result<()> {
+    crate::lock::note_prunes(session);
     let indexed = session.checked(session.rustic()?.to_indexed())?;
-    let top = match &session.checked(indexed.get_tree(&root))?.nodes[..] {
-        [node] if node.is_dir() && node.name == DATA_FOLDER => node.clone(),
-        _ => {
-            let meta = Metadata { mode: Some(0o700), ..Metadata::default() };
-            Node { subtree: Some(root), ..Node::new_node(OsStr::new(DATA_FOLDER), NodeType::Dir, meta) }
-        }
-    };
+    let top = find(session, &indexed, root, "")?;
+    find(session, &indexed, root, only)?;
+    let only = Path::new(DATA_FOLDER).join(only);
     content::fetch(session, |queue| {
         let links = staging.map(|staging| staging.links.as_fd());
-        let mut walk = Walk { session, indexed: &indexed, queue, links };
+        let mut walk = Walk {
+            session,
+            indexed: &indexed,
+            queue,
+            links,
+            only: &only,
+            disk: staging.filter(|_| only != Path::new(DATA_FOLDER)),
+        };
         walk.entry(staging.map(|staging| staging.scratch.folder.as_fd()), Path::new(""), top, 0)
     })
 }
@@ -42,6 +47,9 @@ struct Walk<'a> {
     indexed: &'a rustic_core::Repository<IndexedFullStatus>,
     queue: &'a mut Queue,
     links: Option<BorrowedFd<'a>>,
+    only: &'a Path,
+    /// Present if the room was not checked beforehand.
+    disk: Option<&'a Staging>,
 }
 
 impl Walk<'_> {
@@ -53,6 +61,9 @@ impl Walk<'_> {
             return Err(Error::damaged(format!("{parent_path:?} has an entry with the invalid name {name:?}")));
         }
         let path = parent_path.join(&name);
+        if !path.starts_with(self.only) && !self.only.starts_with(&path) {
+            return Ok(());
+        }
         let failed = |error: io::Error| unwritable(&path, &error);
         match node.node_type {
             NodeType::Dir => return self.folder(parent, &name, &path, &node, depth),
@@ -74,6 +85,7 @@ impl Walk<'_> {
             }
         }
         if node.is_file() {
+            self.disk.map_or(Ok(()), |disk| disk.scratch.ensure_room(node.meta.size)).map_err(failed)?;
             let file = entry::create_file(parent, &name).map_err(failed)?;
             file.set_len(self.size(&node, &path)?).map_err(failed)?;
             let output = Arc::new(Output { file, path: path.clone(), meta: node.meta.clone() });

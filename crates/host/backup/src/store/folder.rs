@@ -3,7 +3,7 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -102,7 +102,9 @@ fn collect(folder: &Path, files: &mut Vec<Entry>) -> io::Result<()> {
         let entry = entry?;
         match (unless_missing(entry.metadata())?, entry.file_name().into_string()) {
             (Some(metadata), _) if metadata.is_dir() => collect(&entry.path(), files)?,
-            (Some(metadata), Ok(name)) => files.push(Entry { name, size: metadata.len() }),
+            (Some(metadata), Ok(name)) => {
+                files.push(Entry { name, size: metadata.len(), written: Some(metadata.mtime()) })
+            }
             _ => {}
         }
     }

@@ -16,8 +16,8 @@ use skep_model::backup::S3Target;
 
 use crate::error::{Error, Result};
 
-/// Time for a whole request. A pack of 8 MiB passes in it at 30 KiB/s.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time for a whole request. A pack of 16 MiB passes in it at 35 KiB/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(470);
 /// Time after which a read without an answer is sent again. The first one goes on, since the server may only be slow.
 const SECOND_READ_AFTER: Duration = Duration::from_secs(15);
 

@@ -25,6 +25,8 @@ pub(crate) struct Entry {
     /// The last part of the path.
     pub(crate) name: String,
     pub(crate) size: u64,
+    /// Time of its writing by the target's own clock, in seconds since 1970.
+    pub(crate) written: Option<i64>,
 }
 
 pub(crate) trait Store: Send + Sync {
@@ -39,11 +41,6 @@ pub(crate) trait Store: Send + Sync {
 
     /// Writes a file durably, and whole or not at all. Missing folders are created, but never the target's own.
     fn write(&self, path: &str, parts: &[Bytes]) -> Result<()>;
-
-    /// Like `write`, but does not wait for the end of an outage. Some servers answer with 500 while they are full.
-    fn try_to_write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
-        self.write(path, parts)
-    }
 
     /// Removes a file, if it exists.
     fn remove(&self, path: &str) -> Result<()>;

@@ -17,7 +17,7 @@ use super::{Entry, Store};
 use crate::error::{Error, ErrorKind, Result};
 use crate::watch::Watch;
 
-/// Written files that are looked for after a broken connection: about 2 GiB of packs.
+/// Written files that are looked for after a broken connection: about 4 GiB of packs.
 const CHECKED_FILES: usize = 256;
 
 pub(super) type Connect = Box<dyn Fn() -> Result<Arc<dyn Store>> + Send + Sync>;
@@ -69,6 +69,7 @@ impl Remote {
             let result = self.try_once(request);
             let failure = result.as_ref().err().map(|error| error.kind);
             self.has_answered.fetch_or(failure != Some(ErrorKind::Unreachable), Ordering::Relaxed);
+            self.watch.note_outage(failure.is_some_and(ErrorKind::is_temporary));
             if !failure.is_some_and(ErrorKind::is_temporary) {
                 return result;
             }
@@ -129,10 +130,6 @@ impl Store for Remote {
         written.push_front((path.to_owned(), parts.iter().map(|part| part.len() as u64).sum()));
         written.truncate(CHECKED_FILES);
         Ok(())
-    }
-
-    fn try_to_write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
-        self.repeat(Patience::OPTIONAL, &|store| store.write(path, parts))
     }
 
     fn remove(&self, path: &str) -> Result<()> {

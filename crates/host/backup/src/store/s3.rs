@@ -82,6 +82,7 @@ impl Store for Bucket {
         let entries = self.client.list(Some(&self.key(folder))).map_ok(|object| Entry {
             name: object.location.filename().unwrap_or_default().to_owned(),
             size: object.size,
+            written: Some(object.last_modified.timestamp()),
         });
         self.runtime.block_on(entries.try_collect()).map_err(|error| explain(&format!("listing {folder}"), &error))
     }

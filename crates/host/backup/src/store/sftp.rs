@@ -1,6 +1,8 @@
 //! A target on an SFTP server.
 
+use std::collections::HashSet;
 use std::ops::Range;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -14,6 +16,7 @@ use tokio::runtime::Runtime;
 use super::ssh::Ssh;
 use super::{Entry, Store, ancestors, draft_of};
 use crate::error::{Error, ErrorKind, Result};
+use skep_os::locked;
 
 /// Size of a read or write that every server must accept.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -26,7 +29,9 @@ const FULL_BELOW_BYTES: u64 = 1 << 20;
 type Answer<T> = std::result::Result<T, SftpError>;
 
 pub(super) struct Sftp {
-    session: RawSftpSession,
+    session: Arc<RawSftpSession>,
+    /// Folders that are known to exist.
+    folders: Mutex<HashSet<String>>,
     root: String,
     can_sync: bool,
     ssh: Ssh,
@@ -48,7 +53,14 @@ impl Sftp {
             while_connected(&ssh, visit).await.map_err(|error| explain("opening the folder", &error))?;
             Ok((ssh, session, version.extensions.contains_key(FSYNC)))
         })?;
-        Ok(Self { session, root: target.path.clone(), can_sync, ssh, runtime })
+        Ok(Self {
+            session: Arc::new(session),
+            folders: Mutex::default(),
+            root: target.path.clone(),
+            can_sync,
+            ssh,
+            runtime,
+        })
     }
 
     fn run<T>(&self, requests: impl Future<Output = Answer<T>>) -> Answer<T> {
@@ -59,13 +71,24 @@ impl Sftp {
         format!("{}/{path}", self.root)
     }
 
+    /// Closes a handle through which nothing was written, without waiting a round trip for the answer.
+    fn release(&self, handle: String) {
+        let session = self.session.clone();
+        self.runtime.spawn(async move { session.close(handle).await });
+    }
+
+    fn note_folders_of(&self, path: &str) {
+        locked(&self.folders).extend(ancestors(path).map(str::to_owned));
+    }
+
     async fn list(&self, folder: &str) -> Answer<Vec<File>> {
         let handle = self.session.opendir(self.path(folder)).await?.handle;
         let mut entries = Vec::new();
         while let Some(names) = unless(StatusCode::Eof, self.session.readdir(&handle).await)? {
             entries.extend(names.files.into_iter().filter(|entry| !matches!(entry.filename.as_str(), "." | "..")));
         }
-        self.session.close(handle).await?;
+        self.release(handle);
+        self.note_folders_of(&format!("{folder}/"));
         Ok(entries)
     }
 
@@ -76,7 +99,11 @@ impl Sftp {
             for entry in unless(StatusCode::NoSuchFile, self.list(&folder).await)?.into_iter().flatten() {
                 match entry.attrs.file_type().is_dir() {
                     true => open.push(format!("{folder}/{}", entry.filename)),
-                    false => files.push(Entry { size: entry.attrs.len(), name: entry.filename }),
+                    false => files.push(Entry {
+                        size: entry.attrs.len(),
+                        written: entry.attrs.mtime.map(i64::from),
+                        name: entry.filename,
+                    }),
                 }
             }
         }
@@ -92,7 +119,8 @@ impl Sftp {
         let starts = stream::iter(range.clone().step_by(BLOCK_BYTES));
         let blocks = starts.map(|start| self.read_block(&handle, start..range.end.min(start + BLOCK_BYTES as u64)));
         let data: Answer<Vec<u8>> = blocks.buffered(WINDOW).try_concat().await;
-        self.session.close(&handle).await?;
+        self.release(handle);
+        self.note_folders_of(path);
         Ok(data?.into())
     }
 
@@ -110,12 +138,14 @@ impl Sftp {
 
     async fn upload(&self, path: &str, draft: &str, parts: &[Bytes]) -> Answer<()> {
         self.create_folders(draft).await?;
-        let folder = self.create_folders(path).await?;
-        let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUDE;
-        let handle = self.session.open(self.path(draft), flags, with_mode(0o600)).await?.handle;
-        let written = self.write_blocks(&handle, &parts.concat()).await;
-        let closed = self.session.close(&handle).await;
-        written.and(closed)?;
+        let write = async {
+            let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUDE;
+            let handle = self.session.open(self.path(draft), flags, with_mode(0o600)).await?.handle;
+            let written = self.write_blocks(&handle, &parts.concat()).await;
+            written.and(self.session.close(&handle).await)
+        };
+        let (folder, written) = tokio::join!(self.create_folders(path), write);
+        let folder = written.and(folder)?;
         if let Err(error) = self.session.rename(self.path(draft), self.path(path)).await {
             // An earlier try may have lost only its answer, and SFTP renames onto no existing file.
             let present = unless(StatusCode::NoSuchFile, self.download(path, None).await)?;
@@ -140,21 +170,19 @@ impl Sftp {
     /// Creates the folders of a file, and returns the innermost.
     async fn create_folders<'a>(&self, path: &'a str) -> Answer<&'a str> {
         let innermost = ancestors(path).last().unwrap_or_default();
-        if self.session.stat(self.path(innermost)).await.is_ok() {
-            return Ok(innermost);
-        }
-        let mut parent = "";
-        for folder in ancestors(path) {
+        let is_known = |folder: &str| locked(&self.folders).contains(folder);
+        let exists = is_known(innermost) || self.session.stat(self.path(innermost)).await.is_ok();
+        for folder in ancestors(path).filter(|folder| !exists && !is_known(folder)) {
             match self.session.mkdir(self.path(folder), with_mode(0o700)).await {
-                Ok(_) => self.sync_folder(parent).await?,
+                Ok(_) => self.sync_folder(ancestors(folder).last().unwrap_or_default()).await?,
                 Err(error) => match self.session.stat(self.path(folder)).await {
                     Ok(_) => {}
                     Err(SftpError::Status(_)) => return Err(error),
                     Err(broken) => return Err(broken),
                 },
             }
-            parent = folder;
         }
+        self.note_folders_of(path);
         Ok(innermost)
     }
 
@@ -166,7 +194,8 @@ impl Sftp {
         let sync = async {
             let handle = self.session.open(self.path(folder), OpenFlags::READ, FileAttributes::empty()).await?.handle;
             let synced = self.session.fsync(&handle).await;
-            self.session.close(handle).await.and(synced)
+            self.release(handle);
+            synced
         };
         match sync.await {
             Ok(_) | Err(SftpError::Status(_)) => Ok(()),

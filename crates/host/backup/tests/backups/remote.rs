@@ -79,6 +79,11 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
     fixture.keep_last().unwrap();
     assert!((1..40).contains(&reads.load(Ordering::Relaxed)), "{reads:?} reads of packs");
     fixture.check_by_restic();
+
+    fixture.target = behind(&target, |head| head.starts_with("DELETE").then_some("403 Forbidden"));
+    round_trip(&fixture, "no-deletes");
+    assert!(matches!(fixture.keep_last(), Ok(skep_backup::Outcome::AppendOnly)));
+    round_trip(&fixture, "after-upkeep");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! (`volume/gate.rs`). A stop, a kill or an unpause does not wait: it ends the whole freeze, which then has failed.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,9 +65,12 @@ async fn outcome_of(mut outcome: watch::Receiver<Option<Outcome>>) -> Result<Dur
     ended.unwrap_or_else(|| Err("the freeze ended because the daemon stops".to_owned())).map_err(EngineError::Conflict)
 }
 
+/// A folder of the host is named by its path, and a mount counts for all folders above it.
 fn written_volumes(record: &ContainerRecord) -> BTreeSet<String> {
-    let written = record.mounts.iter().filter(|mount| mount.kind == "volume" && mount.rw);
-    written.map(|mount| mount.name.clone()).collect()
+    let written = |kind| record.mounts.iter().filter(move |mount| mount.kind == kind && mount.rw);
+    let folders = written("bind").flat_map(|mount| Path::new(&mount.source).ancestors());
+    let folders = folders.map(|folder| skep_model::path::clean(&folder.to_string_lossy()));
+    written("volume").map(|mount| mount.name.clone()).chain(folders).collect()
 }
 
 impl Engine {
@@ -90,6 +94,22 @@ impl Engine {
             Ok(()) => Ok(frozen),
             Err(_) => Err(frozen.failed().await),
         }
+    }
+
+    /// Returns the names by which [`Self::freeze`] finds the writers of a host's folder: its path, and the volumes that
+    /// bind a part of it.
+    pub fn names_of_folder(&self, folder: &str) -> BTreeSet<String> {
+        let volumes = self.inner.volumes.list(&Default::default()).unwrap_or_default().into_iter();
+        let binding =
+            volumes.filter(|volume| volume.options.get("device").is_some_and(|it| Path::new(it).starts_with(folder)));
+        binding.map(|volume| volume.name).chain([folder.to_owned()]).collect()
+    }
+
+    /// Returns the containers that run and may write to a folder of the host.
+    pub fn writers_of_folder(&self, folder: &str) -> Vec<Arc<ContainerRecord>> {
+        let names = self.names_of_folder(folder);
+        let running = self.list(crate::container::ListOptions { all: false }).into_iter();
+        running.filter(|record| !written_volumes(record).is_disjoint(&names)).collect()
     }
 
     /// A supervisor of an older release would drop the connection at the unknown request. The daemon replaces it when

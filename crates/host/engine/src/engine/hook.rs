@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use skep_model::backup::hook_words;
 use tokio::io::Interest;
 
 use super::Engine;
@@ -26,6 +27,7 @@ const SILENCE_AFTER_EXIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Hook {
     exec: Arc<Exec>,
+    stdin: Option<OwnedFd>,
     /// The pipes are `None` once they have ended.
     stdout: Option<AsyncPipe>,
     stderr: Option<AsyncPipe>,
@@ -37,19 +39,50 @@ impl Engine {
     /// Starts `sh -c COMMAND` in a running container, as its user. Waits for the thaw if it is frozen.
     #[boxed]
     pub async fn start_hook(&self, key: &str, command: &str) -> Result<Hook> {
-        self.start_hook_as(key, ["sh", "-c", command].map(str::to_owned).into(), String::new()).await
+        self.start_hook_as(key, hook_words(command), String::new()).await
     }
 
     /// The same for a command without a shell. An empty `user` is the container's.
     #[boxed]
     pub async fn start_hook_as(&self, key: &str, cmd: Vec<String>, user: String) -> Result<Hook> {
         let config = ExecConfig { cmd, user, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
+        self.launch_hook(key, config).await
+    }
+
+    /// Runs a shell command with a file as its input, and discards its output. It must read all of the file.
+    #[boxed]
+    pub async fn feed_command(&self, key: &str, command: &str, mut input: tokio::fs::File) -> Result<()> {
+        let config = ExecConfig {
+            cmd: hook_words(command),
+            attach_stdin: true,
+            attach_stdout: true,
+            attach_stderr: true,
+            ..ExecConfig::default()
+        };
+        let mut hook = self.launch_hook(key, config).await?;
+        let stdin = hook.stdin.take().ok_or_else(|| std::io::Error::other("the supervisor sent no pipe"));
+        let feed = async {
+            let mut pipe = tokio::net::unix::pipe::Sender::from_owned_fd(stdin?)?;
+            tokio::io::copy_buf(&mut tokio::io::BufReader::with_capacity(1 << 18, &mut input), &mut pipe).await
+        };
+        let drain = async {
+            while hook.next_chunk().await?.is_some() {}
+            Ok::<_, EngineError>(())
+        };
+        // The command's own error says more than the broken pipe.
+        let (fed, ()) = tokio::try_join!(async { Ok(feed.await) }, drain)?;
+        fed.map(drop)
+            .map_err(|error| EngineError::Conflict(format!("the command did not read all of its input: {error}")))
+    }
+
+    async fn launch_hook(&self, key: &str, config: ExecConfig) -> Result<Hook> {
         let exec = self.exec(&self.exec_create(key, config).await?)?;
         let engine = self.clone();
         // A task of its own, so that a command whose caller is cancelled during the start is killed, too.
         let starting = self.inner.tasks.spawn(async move {
             let stdio = engine.exec_launch(&exec, true).await?.stdio;
-            let mut hook = Hook { exec, stdout: None, stderr: None, last_errors: Vec::new(), exit_code: None };
+            let mut hook =
+                Hook { exec, stdin: stdio.stdin, stdout: None, stderr: None, last_errors: Vec::new(), exit_code: None };
             hook.stdout = Some(readable(stdio.stdout)?);
             hook.stderr = Some(readable(stdio.stderr)?);
             Ok(hook)

@@ -40,6 +40,16 @@ pub(super) fn populate(from: &Populate, to: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
+/// Moves a folder that nothing uses to a new path, also on another file system, and syncs it. Blocks.
+pub fn move_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => directory(from, to, &mut FirstCopies::new())?,
+        moved => moved?,
+    }
+    Ok(rustix::fs::syncfs(File::open(to)?)?)
+}
+
 fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let opened = Rc::new(rustix::fs::open(to, flags, Mode::empty())?);

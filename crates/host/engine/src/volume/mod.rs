@@ -18,14 +18,17 @@ mod files;
 mod fill;
 pub(crate) mod gate;
 mod local;
+mod put_back;
 mod store;
 mod types;
 
+pub use copy::move_files;
 pub use error::VolumeError;
 pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
-pub use store::{MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
+pub use put_back::put_back;
+pub use store::{HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

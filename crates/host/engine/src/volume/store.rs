@@ -4,6 +4,7 @@ mod copies;
 mod deletion;
 mod disks;
 mod homes;
+mod host_folder;
 mod markers;
 mod plugins;
 mod removal;
@@ -29,6 +30,7 @@ use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 pub use self::disks::{MissingDisk, has_files};
+pub use self::host_folder::HostFolder;
 pub use self::scratch::ScratchFolder;
 pub use self::standbys::StandbyFolder;
 use super::gate::Gate;

@@ -173,7 +173,7 @@ async fn a_hook_gives_all_its_output_or_an_error_and_ends_when_dropped() {
         }
         Ok(length)
     };
-    assert_eq!(output("yes noise | head -c 3000000 >&2; yes | head -c 5000000").await.unwrap(), 5_000_000);
+    assert_eq!(output("head -c 3000000 /dev/zero >&2; head -c 5000000 /dev/zero").await.unwrap(), 5_000_000);
     let error = output("echo half; seq 9999 >&2; echo no such table >&2; exit 3").await.unwrap_err().to_string();
     assert!(error.starts_with("the hook ended with exit code 3: ") && error.len() < 1100, "{error}");
     assert!(error.ends_with("9999\nno such table"), "{error}");

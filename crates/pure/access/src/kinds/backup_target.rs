@@ -1,9 +1,9 @@
 //! Sets and removes the swarm's backup target (ADR 0030).
 
 use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target};
+use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot};
 use skep_model::error::Invalid;
-use skep_model::resource::{ONLY, Resource};
+use skep_model::resource::Resource;
 use skep_model::service::ServiceSpec;
 use skep_store::{Change, View};
 
@@ -18,26 +18,52 @@ use crate::volume_use::policy_labels;
 
 /// The text of every refusal that is due to a missing target.
 pub const NO_BACKUP_TARGET: &str =
-    "the swarm has no backup target: an admin sets one with `skep backup-target set URL`";
+    "the swarm has no backup target: an admin sets one with `skep backup target set URL`";
 
-pub(crate) fn find(view: &View) -> Result<&BackupTarget> {
+/// The reason why a restored swarm makes no backup.
+pub const REHEARSAL: &str =
+    "this swarm is a rehearsal, and only reads its backup target; `skep backup end-rehearsal` makes it production";
+
+pub(crate) fn find(view: &View, slot: TargetSlot) -> Result<&BackupTarget> {
     check_has_homes(view)?;
-    stored(view).ok_or_else(|| Denied::BadRequest(NO_BACKUP_TARGET.to_owned()))
+    let missing = if slot.is_first() { NO_BACKUP_TARGET } else { "the swarm has no second backup target" };
+    stored(view, slot).ok_or_else(|| Denied::BadRequest(missing.to_owned()))
 }
 
-fn stored(view: &View) -> Option<&BackupTarget> {
-    view.get::<BackupTarget>(ONLY).map(|stored| stored.spec)
+fn stored(view: &View, slot: TargetSlot) -> Option<&BackupTarget> {
+    view.backup_target(slot).map(|stored| stored.spec)
+}
+
+fn check_second(view: &View, wish: &TargetWish) -> Result<()> {
+    find(view, TargetSlot::First)?;
+    if !view.has_full_backups() {
+        return Err(Denied::BadRequest("a second target needs a newer release of skep on every host".to_owned()));
+    }
+    if !wish.schedule.is_empty() || !wish.retention.is_empty() {
+        return Err(Denied::BadRequest(
+            "the second target has the first one's schedule and retention: set them there".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> {
-    let view = request.view;
+    let (view, slot) = (request.view, wish.slot);
     check_has_homes(view)?;
-    let present = stored(view);
+    if !slot.is_first() {
+        check_second(view, wish)?;
+    }
+    let (present, other) = (stored(view, slot), stored(view, slot.other()));
     let fresh_key = RecoveryKey::new(request.facts.keys[0]);
-    let wanted = settings(wish, present, &fresh_key).map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    // One key opens both targets.
+    let wanted = settings(wish, present, other.map_or(&fresh_key, |other| &other.key))
+        .map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    if other.is_some_and(|other| is_same_place(&other.target, &wanted.target)) {
+        return Err(Denied::BadRequest(format!("{} is the swarm's other target already", wanted.target)));
+    }
     let replaced = present.filter(|old| old.key != wanted.key || !is_same_place(&old.target, &wanted.target));
     if replaced.is_some() {
-        check_idle(view, "replace")?;
+        check_idle(view, slot, "replace")?;
     }
     let is_key_new = wanted.key == fresh_key;
     let content = probe(request, &wanted, is_key_new)?;
@@ -53,12 +79,15 @@ pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> 
         warnings.push("The target had lost all its backups. If its disk is not mounted, mount it now.".to_owned());
     }
     warnings.extend(replaced.filter(|old| !is_same_place(&old.target, &wanted.target)).map(left_behind));
-    warnings.extend(pitfalls(view, &wanted));
+    if other.is_some_and(|other| other.key == wanted.key) {
+        warnings.push("The same recovery key opens both targets.".to_owned());
+    }
+    warnings.extend(pitfalls(view, slot, &wanted));
 
     let place = wanted.target.to_string();
-    let resource = Resource::new(ONLY, wanted);
+    let resource = Resource::new(slot.resource_name(), wanted);
     // The time of its creation tells the leader which backups went to an earlier target.
-    let changes = match replaced.and_then(|_| view.delete::<BackupTarget>(ONLY)) {
+    let changes = match replaced.and_then(|_| view.delete::<BackupTarget>(slot.resource_name())) {
         Some(removal) => vec![removal, Change::Put(Box::new(resource))],
         None => vec![view.put(resource)],
     };
@@ -106,12 +135,12 @@ fn probe(request: &Request<'_>, wanted: &BackupTarget, is_key_new: bool) -> Resu
     }
 }
 
-fn pitfalls(view: &View, wanted: &BackupTarget) -> Vec<String> {
+fn pitfalls(view: &View, slot: TargetSlot, wanted: &BackupTarget) -> Vec<String> {
     let mut warnings = Vec::new();
     if matches!(wanted.target, Target::Folder(_)) && view.nodes().nth(1).is_some() {
         warnings.push("Every node must have this very folder, for example by NFS.".to_owned());
     }
-    if wanted.schedule.is_none() {
+    if wanted.schedule.is_none() && slot.is_first() {
         warnings.push(format!(
             "The target has no schedule, so only volumes with the label {SCHEDULE_LABEL} are backed up by themselves."
         ));
@@ -119,21 +148,28 @@ fn pitfalls(view: &View, wanted: &BackupTarget) -> Vec<String> {
     warnings
 }
 
-pub(crate) fn remove(request: &Request<'_>) -> Result<Admitted> {
+pub(crate) fn remove(request: &Request<'_>, slot: TargetSlot) -> Result<Admitted> {
     let view = request.view;
-    let present = find(view)?;
-    check_idle(view, "remove")?;
-    let changes = Vec::from_iter(view.delete::<BackupTarget>(ONLY));
+    let present = find(view, slot)?;
+    if slot.is_first() && stored(view, TargetSlot::Second).is_some() {
+        return Err(Denied::BadRequest(
+            "the swarm has a second target: remove that first with --second, or replace this one".to_owned(),
+        ));
+    }
+    check_idle(view, slot, "remove")?;
+    let changes = Vec::from_iter(view.delete::<BackupTarget>(slot.resource_name()));
     let admitted = request.admit_as("backup-target.remove", present.target.to_string(), changes);
-    Ok(admitted.warning(["No volume is backed up any more.".to_owned(), left_behind(present)]))
+    Ok(admitted
+        .warning(slot.is_first().then(|| "No volume is backed up any more.".to_owned()))
+        .warning([left_behind(present)]))
 }
 
 fn left_behind(old: &BackupTarget) -> String {
     format!("The backups in {} stay there. Reading them needs their recovery key, so keep your copy of it.", old.target)
 }
 
-fn check_idle(view: &View, verb: &str) -> Result<()> {
-    let mut under_way = view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended());
+fn check_idle(view: &View, slot: TargetSlot, verb: &str) -> Result<()> {
+    let mut under_way = view.all::<BackupRun>().filter(|run| run.spec.slot == slot && !run.status.stage.has_ended());
     match under_way.find_map(|run| run.spec.work.volumes().pop_first()) {
         Some(name) => Err(Denied::BadRequest(format!(
             "cannot {verb} the backup target while it is in use for {name}: wait, or run `skep volume cancel {name}`"
@@ -145,6 +181,6 @@ fn check_idle(view: &View, verb: &str) -> Result<()> {
 /// Returns a warning for a service that asks for backups which cannot be made.
 pub(super) fn warn_if_missing(view: &View, spec: &ServiceSpec) -> Option<String> {
     let is_scheduled = policy_labels(spec).into_iter().any(|(_, key, value)| key == SCHEDULE_LABEL && value != "off");
-    (is_scheduled && stored(view).is_none())
+    (is_scheduled && stored(view, TargetSlot::First).is_none())
         .then(|| format!("the label {SCHEDULE_LABEL} makes no backups yet, because {NO_BACKUP_TARGET}"))
 }

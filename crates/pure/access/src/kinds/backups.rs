@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
 use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, Work};
+use skep_model::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, TargetSlot, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::{Resource, Stored};
 use skep_model::volume::{Home, Volume};
@@ -24,21 +24,36 @@ const MAX_OPEN_RUNS: usize = 20;
 /// Most names in an audit line or a sentence.
 const MAX_NAMED: usize = 10;
 
-pub(crate) fn start(request: &Request<'_>, selection: &Selection) -> Result<Admitted> {
+pub(crate) fn start(request: &Request<'_>, selection: &Selection, accepts_smaller: bool) -> Result<Admitted> {
     let view = request.view;
     request.authorize(|operator| operator.may_select(selection))?;
-    backup_target::find(view)?;
+    backup_target::find(view, TargetSlot::First)?;
+    if view.is_rehearsal() {
+        return Err(Denied::BadRequest(backup_target::REHEARSAL.to_owned()));
+    }
     let operator = request.operator()?;
     let (names, warnings) = match selection {
         Selection::Volumes(names) => (check_named(view, names).map(|()| names.clone())?, Vec::new()),
         Selection::Stack(stack) => gather(view, operator.as_ref(), Some(stack))?,
+        Selection::All if operator.is_none() && view.all::<Volume>().next().is_none() => {
+            ([SWARM_STATE.to_owned()].into(), Vec::new())
+        }
         Selection::All => gather(view, operator.as_ref(), None)?,
     };
     let services = match &operator {
         Some(operator) => operator.may_back_up(names.clone()).map_err(Denied::Forbidden)?,
         None => Vec::new(),
     };
-    let admitted = create_run(request, "volume.backup", list(&names), Work::Backup(names))?;
+    let subject = list(&names);
+    // The older format compares no sizes.
+    let accepts_smaller = accepts_smaller && view.has_full_backups();
+    let run = BackupRun { accepts_smaller, ..BackupRun::new(Work::Backup(names), true) };
+    let mut admitted = create_run(request, "volume.backup", subject, run.clone())?;
+    if view.backup_target(TargetSlot::Second).is_some() {
+        let name = base36_25(!request.facts.id);
+        admitted.batch.changes.push(view.put(Resource::new(&name, BackupRun { slot: TargetSlot::Second, ..run })));
+        admitted.reply.second_run = name;
+    }
     Ok(request.owning(services.into_iter().map(ObjectKey::Service), admitted).warning(warnings))
 }
 
@@ -103,7 +118,13 @@ fn gather(
 }
 
 /// Admits a requested run, if it is within the limits. The reply's id is its name.
-pub(super) fn create_run(request: &Request<'_>, action: &'static str, subject: String, work: Work) -> Result<Admitted> {
+pub(super) fn create_run(
+    request: &Request<'_>,
+    action: &'static str,
+    subject: String,
+    run: BackupRun,
+) -> Result<Admitted> {
+    let work = &run.work;
     let count = work.volumes().len();
     if count > MAX_VOLUMES_PER_RUN {
         return Err(Denied::BadRequest(format!(
@@ -111,14 +132,14 @@ pub(super) fn create_run(request: &Request<'_>, action: &'static str, subject: S
         )));
     }
     let open = request.view.all::<BackupRun>().filter(|run| run.spec.is_requested && !run.status.stage.has_ended());
-    let alike = open.filter(|run| std::mem::discriminant(&run.spec.work) == std::mem::discriminant(&work));
+    let alike = open.filter(|run| std::mem::discriminant(&run.spec.work) == std::mem::discriminant(work));
     if alike.count() >= MAX_OPEN_RUNS {
         return Err(Denied::BadRequest(format!(
             "{MAX_OPEN_RUNS} such requests have not ended yet: wait, or end some with `skep volume cancel VOLUME`"
         )));
     }
     let name = base36_25(request.facts.id);
-    let change = request.view.put(Resource::new(&name, BackupRun::new(work, true)));
+    let change = request.view.put(Resource::new(&name, run));
     Ok(request.admit_as(action, subject, vec![change]).creating(&name))
 }
 

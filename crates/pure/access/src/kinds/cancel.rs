@@ -64,7 +64,7 @@ fn volumes_of<'a>(run: &Stored<'a, BackupRun>) -> BTreeSet<&'a str> {
 }
 
 fn may_cancel(operator: &Operator<'_>, run: &Stored<'_, BackupRun>) -> Verdict {
-    if matches!(run.spec.work, Work::Restore { .. }) {
+    if run.spec.work.is_restore() {
         return Err("cancelling a restore needs the role admin".to_owned());
     }
     let verdict = volumes_of(run).into_iter().try_for_each(|name| operator.owns_volume(name));
@@ -76,6 +76,7 @@ fn consequence(run: &Stored<'_, BackupRun>) -> String {
     match run.spec.work {
         Work::Backup(_) => format!("The backup of {names} is cancelled."),
         Work::Restore { .. } => format!("The restore of {names} is cancelled, and replaces no data."),
+        Work::RestorePath { .. } | Work::RestoreImages(_) => format!("The restore into {names} is cancelled."),
         Work::Upkeep(_) => format!("The test restore and the removal of old snapshots of {names} are cancelled."),
     }
 }

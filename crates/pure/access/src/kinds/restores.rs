@@ -2,23 +2,27 @@
 //! asks. The swarm needs no record of the volumes: it may be a new one.
 
 mod choose;
+pub(crate) mod recovery;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{BackupRun, Consistency, Restoration, SWARM_STATE, Work};
+use skep_model::backup::{BackupHistory, BackupRun, Consistency, Lineage, Restoration, SWARM_STATE, Snapshot, Work};
 use skep_model::names::is_volume_name;
 use skep_model::time::in_words;
 use skep_model::volume::{Home, HostVolumes, Volume};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
-use self::choose::{Catalog, Choice, is_dump};
+use self::choose::{Catalog, Choice};
+pub(crate) use self::source::in_place;
+pub use self::source::why_not_loadable;
 use super::backup_target;
 use super::backups::{create_run, list};
 use super::volumes::{hostname, is_at_home, report_of, size};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::{Errand, Listing};
 use crate::intent::RestoreWish;
 use crate::request::Request;
 use crate::selection::{Selection, invalid_name};
@@ -26,7 +30,7 @@ use crate::volume_use::mounts_volume;
 
 pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitted> {
     let view = request.view;
-    backup_target::find(view)?;
+    backup_target::find(view, wish.slot)?;
     let refuse = |reason: String| {
         let subject = match &wish.selection {
             Selection::Volumes(names) => format!("volume {}", list(names)),
@@ -38,22 +42,111 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     check_wish(view, wish).map_err(refuse)?;
     let node = (!wish.node.is_empty()).then(|| view.find_node(&wish.node)).transpose()?.map(|node| node.id.clone());
     node.as_ref().map(|node| report_of(view, node)).transpose().map_err(refuse)?;
-    let Choice { snapshots, notes } = choose(&catalog(request, wish)?, wish).map_err(refuse)?;
+    let Choice { snapshots, mut notes } = choose(&catalog(request, wish)?, wish).map_err(refuse)?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
     if !wish.plan.is_empty() && wish.plan != plan {
         return Err(refuse("its snapshots have changed since they were shown; ask again".to_owned()));
     }
-    let volumes = BTreeMap::from_iter(snapshots.into_iter().map(|(from, snapshot)| {
-        let name = if wish.new_name.is_empty() { from } else { &wish.new_name };
-        (name.to_owned(), Restoration { from: from.to_owned(), snapshot: snapshot.clone() })
-    }));
+    let run = |work| BackupRun { slot: wish.slot, ..BackupRun::new(work, true) };
+    if let Some((name, snapshot)) = snapshots.first_key_value().filter(|_| !wish.path.is_empty()) {
+        let (work, sentence) = of_path(view, name, snapshot, &wish.path).map_err(refuse)?;
+        let mut admitted = create_run(request, "volume.restore", format!("{} in {name}", wish.path), run(work))?;
+        admitted.reply.plan = plan;
+        return Ok(admitted.warning([sentence]));
+    }
+    let volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
     volumes.keys().try_for_each(|name| check_restorable(view, name)).map_err(refuse)?;
     let consequences = consequences(view, &volumes, node.as_ref(), request.facts.now);
     let sources = volumes.iter().map(|(name, source)| format!("{name} from {}", source.snapshot.short_id()));
-    let mut admitted = create_run(request, "volume.restore", list(sources), Work::Restore { volumes, node })?;
+    let mut admitted = create_run(request, "volume.restore", list(sources), run(Work::Restore { volumes, node }))?;
     admitted.reply.plan = plan;
     Ok(admitted.warning(consequences).warning(notes))
+}
+
+/// Of a stack, the volumes are restored that can be. `notes` gets a sentence on each of the others.
+fn restorations(
+    view: &View,
+    wish: &RestoreWish,
+    snapshots: BTreeMap<&str, &Snapshot>,
+    notes: &mut Vec<String>,
+) -> std::result::Result<BTreeMap<String, Restoration>, String> {
+    if !wish.load.is_empty() && !snapshots.values().any(|snapshot| snapshot.is_dump()) {
+        return Err("the snapshot has the volume's files, so there is no dump to load".to_owned());
+    }
+    let mut volumes = BTreeMap::new();
+    let mut refusals = Vec::new();
+    for (from, snapshot) in snapshots {
+        if !wish.new_name.is_empty() {
+            volumes.insert(wish.new_name.clone(), Restoration::new(from, snapshot.clone()));
+            continue;
+        }
+        match in_place(view, from, snapshot, &wish.load, None) {
+            Ok(source) => _ = volumes.insert(from.to_owned(), source),
+            Err(reason)
+                if matches!(wish.selection, Selection::Volumes(_)) || !snapshot.details.companions.is_empty() =>
+            {
+                return Err(reason);
+            }
+            Err(reason) => refusals.push((from, reason)),
+        }
+    }
+    notes.extend(refusals.iter().map(|(name, reason)| format!("{name} is not restored: {reason}.")));
+    refusals.pop().filter(|_| volumes.is_empty()).map_or(Ok(volumes), |(_, reason)| Err(reason))
+}
+
+/// Returns a path in a snapshot without its outer slashes; the root is empty.
+pub fn snapshot_path(text: &str) -> std::result::Result<String, String> {
+    const MAX_BYTES: usize = 4096;
+    if text.len() > MAX_BYTES || text.contains('\0') || text.split('/').any(|name| name == "..") {
+        return Err(format!("invalid path: give at most {MAX_BYTES} bytes from the volume's root, without `..`"));
+    }
+    Ok(Vec::from_iter(text.split('/').filter(|name| !matches!(*name, "" | "."))).join("/"))
+}
+
+/// Returns the id of the snapshot whose files a user wants to read. `id` is its beginning, or empty for the newest.
+pub fn snapshot_to_read(
+    view: &View,
+    listings: &[Listing],
+    name: &str,
+    id: &str,
+    now: Timestamp,
+) -> std::result::Result<String, String> {
+    let choice = Catalog::new(listings, lineage(view, listings, "")?, now).for_new_name(name, id)?;
+    Ok(choice.snapshots[name].id.clone())
+}
+
+fn of_path(view: &View, name: &str, snapshot: &Snapshot, path: &str) -> std::result::Result<(Work, String), String> {
+    let path = snapshot_path(path)?;
+    if path.is_empty() || snapshot.is_dump() || snapshot.details.is_file {
+        return Err("that is all of the snapshot; restore the volume without a path".to_owned());
+    }
+    if !view.get::<Volume>(name).is_some_and(|volume| is_at_home(view, &volume)) {
+        return Err("its present data is out of reach; restore the volume without a path".to_owned());
+    }
+    let sentence = format!(
+        "{path} in {name} returns to snapshot {}, from {}, while the tasks run. What is there now stays beside it, as \
+         .NAME.before-restore-TIME.",
+        snapshot.short_id(),
+        snapshot.moment.whole_seconds()
+    );
+    Ok((Work::RestorePath { volume: name.to_owned(), snapshot: snapshot.id.clone(), path }, sentence))
+}
+
+/// The swarms whose snapshots count. One that has never made a backup can only mean the swarm that has.
+fn lineage(view: &View, listings: &[Listing], named: &str) -> std::result::Result<Lineage, String> {
+    let own = view.lineage();
+    let snapshots = || listings.iter().flat_map(|listing| &listing.snapshots).filter(|it| it.consistency.is_some());
+    let swarms = BTreeSet::from_iter(snapshots().map(|it| &it.details.swarm).filter(|name| name.starts_with(named)));
+    let has_own =
+        snapshots().any(|it| own.includes(it)) || view.all::<BackupHistory>().any(|it| it.spec.last_good.is_some());
+    match Vec::from_iter(swarms)[..] {
+        [only] if !named.is_empty() || !has_own => Ok(Lineage::of(only)),
+        _ if named.is_empty() => Ok(own),
+        _ => Err(format!(
+            "--from-swarm {named:.64} must name one swarm with such snapshots; `skep backup ls` shows them"
+        )),
+    }
 }
 
 /// Makes the checks that need no listing.
@@ -63,7 +156,14 @@ fn check_wish(view: &View, wish: &RestoreWish) -> std::result::Result<(), String
         Selection::Volumes(names) if names.contains(SWARM_STATE) => {
             Err("it is the swarm's state; use `skep swarm restore --from URL`".to_owned())
         }
+        Selection::Stack(_) | Selection::All if !wish.path.is_empty() || !wish.load.is_empty() => {
+            Err("a path or a load command is for one volume only".to_owned())
+        }
+        _ if !wish.path.is_empty() && [&wish.new_name, &wish.node, &wish.load].iter().any(|text| !text.is_empty()) => {
+            Err("a path is restored in place: leave out the new name, the node and the load command".to_owned())
+        }
         _ if wish.new_name.is_empty() => Ok(()),
+        _ if !wish.load.is_empty() => Err("a dump is loaded in place: leave out the new name".to_owned()),
         Selection::Volumes(_) => check_unused(view, &wish.new_name),
         Selection::Stack(_) | Selection::All => Err("a new name is for one volume only".to_owned()),
     }
@@ -101,12 +201,18 @@ fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>>
         Selection::Volumes(names) => Vec::from_iter(names.iter().cloned()),
         Selection::Stack(_) | Selection::All => Vec::new(),
     };
-    let Some(listings) = &request.facts.listings else { return Err(Denied::Lacks(Errand::ListSnapshots(named))) };
-    let catalog = Catalog::new(listings);
+    let Some(listings) = &request.facts.listings else {
+        return Err(Denied::Lacks(Errand::ListSnapshots(wish.slot, named)));
+    };
+    let catalog = Catalog::new(
+        listings,
+        lineage(request.view, listings, &wish.swarm).map_err(Denied::BadRequest)?,
+        request.facts.now,
+    );
     let unlisted = catalog.unlisted_group_members().into_iter().filter(|name| is_volume_name(name));
     let unlisted = Vec::from_iter(unlisted.map(str::to_owned));
     if !named.is_empty() && wish.new_name.is_empty() && !unlisted.is_empty() {
-        return Err(Denied::Lacks(Errand::ListSnapshots(unlisted)));
+        return Err(Denied::Lacks(Errand::ListSnapshots(wish.slot, unlisted)));
     }
     Ok(catalog)
 }
@@ -114,7 +220,7 @@ fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>>
 fn choose<'a>(catalog: &Catalog<'a>, wish: &'a RestoreWish) -> std::result::Result<Choice<'a>, String> {
     match &wish.selection {
         Selection::Volumes(names) => match names.first() {
-            Some(name) if wish.new_name.is_empty() => catalog.in_place(name, &wish.snapshot),
+            Some(name) if wish.new_name.is_empty() && wish.path.is_empty() => catalog.in_place(name, &wish.snapshot),
             Some(name) => catalog.for_new_name(name, &wish.snapshot),
             None => Err("name a volume".to_owned()),
         },
@@ -123,7 +229,7 @@ fn choose<'a>(catalog: &Catalog<'a>, wish: &'a RestoreWish) -> std::result::Resu
     }
 }
 
-fn consequences(
+pub(crate) fn consequences(
     view: &View,
     volumes: &BTreeMap<String, Restoration>,
     node: Option<&NodeId>,
@@ -144,7 +250,7 @@ fn consequences(
 }
 
 fn effect_on(view: &View, name: &str, source: &Restoration, now: Timestamp) -> String {
-    let Restoration { from, snapshot } = source;
+    let Restoration { from, snapshot, folder, loader } = source;
     let mut sentence = format!(
         "Snapshot {}{} of {from}, from {} ({} ago), ",
         snapshot.short_id(),
@@ -157,13 +263,22 @@ fn effect_on(view: &View, name: &str, source: &Restoration, now: Timestamp) -> S
         Some(Home::Node { node, .. }) => {
             format!("replaces its data on {}. Everything that was written since is given up.", hostname(view, node))
         }
-        _ if is_dump(snapshot) => format!("becomes the new volume {name}, with the hook's output as its only file."),
+        _ if snapshot.is_dump() && loader.is_none() => {
+            format!("becomes the new volume {name}, with the hook's output as its only file.")
+        }
         _ if !others.is_empty() => {
             format!("becomes its data. The volume of this name on {} is no longer used.", list(others))
         }
         Some(Home::Unused | Home::Forgotten | Home::EveryHost) => "becomes its data.".to_owned(),
         None => format!("becomes the new volume {name}."),
     };
+    sentence.extend(folder.as_ref().map(|folder| format!(" That is the folder {folder}.")));
+    if loader.is_some() {
+        sentence += " It is a dump, which is first loaded into a new database that no client reaches.";
+    }
+    if snapshot.consistency.is_some() && !view.lineage().includes(snapshot) {
+        sentence += &format!(" It is ANOTHER SWARM's: {:.8}, on the host {}.", snapshot.details.swarm, snapshot.host);
+    }
     if snapshot.consistency == Some(Consistency::Live) {
         sentence += " It was made without a pause, so its files may be of different instants.";
     }

@@ -141,6 +141,7 @@ pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String>
     warnings.extend(pods::pitfalls(view, spec));
     warnings.extend(automation::pitfalls(view, spec, request.facts.now));
     warnings.extend(backup_target::warn_if_missing(view, spec));
+    warnings.extend(super::protections::warn_of_kept(view, spec));
     warnings.extend(warn_if_dashboard_gives_way(view, spec));
     warnings
 }

@@ -64,6 +64,7 @@ pub(crate) fn complete(
         changes.push(give_up(view, old, now));
     }
     changes.push(view.put(Resource::with_status(name, spec, status)));
+    changes.extend(renamed.and_then(|old| view.protection(old.name)).map(|policy| view.protect(name, policy.clone())));
     Ok(request.admit_as(action, subject, changes).creating(&plan.node).warning(consequences(view, &plan)))
 }
 

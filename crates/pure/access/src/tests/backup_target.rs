@@ -1,6 +1,6 @@
 //! Setting and removing the backup target.
 
-use skep_model::backup::{BackupTarget, Retention};
+use skep_model::backup::{BackupTarget, Retention, TargetSlot};
 use skep_model::resource::ONLY;
 
 use super::backups::{back_up, with_target};
@@ -68,11 +68,11 @@ fn a_target_is_not_touched_for_a_request_that_is_refused() {
 fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
     let mut swarm = with_target();
     swarm.ask(ADMIN, &back_up(&[DATA])).unwrap();
-    swarm.refuses(&Intent::RemoveBackupTarget, "in use for shop_data");
+    swarm.refuses(&Intent::RemoveBackupTarget(TargetSlot::First), "in use for shop_data");
     swarm.refuses(&set("/other", |_| ()), "in use for shop_data");
     swarm.ask(ADMIN, &set("/backups", |wish| wish.schedule = "@hourly".into())).unwrap();
     swarm.end_runs();
-    let told = swarm.ask(ADMIN, &Intent::RemoveBackupTarget).unwrap().reply.warnings.join(" ");
+    let told = swarm.ask(ADMIN, &Intent::RemoveBackupTarget(TargetSlot::First)).unwrap().reply.warnings.join(" ");
     assert!(told.contains("needs their recovery key"), "{told}");
     swarm.refuses(&back_up(&[DATA]), "has no backup target");
 }
@@ -84,7 +84,7 @@ fn a_schedule_without_a_target_is_warned_of() {
             swarm.update(ADMIN, "shop_web", |spec| _ = spec.labels.insert("skep.backup".into(), schedule.into()));
         scheduled.unwrap().reply.warnings.join(" ")
     };
-    assert!(told(volumes::shop(), "@daily").contains("skep backup-target set"));
+    assert!(told(volumes::shop(), "@daily").contains("skep backup target set"));
     assert_eq!([told(volumes::shop(), "off"), told(with_target(), "@daily")], ["", ""]);
 }
 

@@ -47,7 +47,7 @@ impl Swarm {
     /// Returns the volumes of the run that the request makes, and its warnings.
     fn backs_up(&mut self, role: &str, selection: Selection) -> (String, String) {
         let reply = self.ask(role, &Intent::BackUp(selection)).unwrap().reply;
-        let BackupRun { work: Work::Backup(names), is_requested: true, is_cancelled: false } =
+        let BackupRun { work: Work::Backup(names), is_requested: true, is_cancelled: false, .. } =
             self.run_named(&reply.id)
         else {
             panic!("no requested backup");

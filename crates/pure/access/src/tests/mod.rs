@@ -200,7 +200,7 @@ impl Swarm {
                     _ => TargetContent::New,
                 });
             }
-            Errand::ListSnapshots(names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
+            Errand::ListSnapshots(_, names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
             Errand::MakeSwarmKeys { .. } | Errand::MakeJoinToken { .. } => panic!("the tests of `node` have keys"),
         }
     }

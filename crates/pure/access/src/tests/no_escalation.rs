@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use proptest::sample::select;
 use skep_model::NetworkId;
+use skep_model::backup::TargetSlot;
 use skep_model::backup::policy::KEEP_LABEL;
 use skep_model::container::{DeviceMapping, Ulimit};
 use skep_model::proxy::RoutedService;
@@ -279,7 +280,12 @@ impl World {
             (Step::Usurp(volume_name), _) => {
                 let promote = Intent::PromoteVolume { name: volume_name.into(), node: String::new(), copy: None };
                 let set = backup_target::set("/theirs", |_| ());
-                for intent in [promote, set, Intent::RemoveBackupTarget, restores::restore(volume_name, |_| ())] {
+                for intent in [
+                    promote,
+                    set,
+                    Intent::RemoveBackupTarget(TargetSlot::First),
+                    restores::restore(volume_name, |_| ()),
+                ] {
                     forbidden(self.swarm.ask(&format!("operator:{stack}"), &intent));
                 }
                 None

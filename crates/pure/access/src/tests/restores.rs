@@ -34,8 +34,7 @@ fn in_stack(mut snapshot: Snapshot, stack: Option<&str>) -> Snapshot {
 }
 
 fn wish(selection: Selection, edit: impl FnOnce(&mut RestoreWish)) -> Intent {
-    let none = String::new;
-    let mut wish = RestoreWish { selection, snapshot: none(), new_name: none(), node: none(), plan: none() };
+    let mut wish = RestoreWish { selection, ..RestoreWish::default() };
     edit(&mut wish);
     Intent::Restore(Box::new(wish))
 }
@@ -163,7 +162,7 @@ fn a_new_name_is_valid_and_unused_and_takes_no_group_members() {
 fn a_dump_never_replaces_a_volumes_files() {
     let mut swarm = with_target();
     swarm.save(DATA, Snapshot { consistency: Some(Consistency::Hook), ..snapshot("dump", 1) });
-    let advice = "`skep volume restore shop_data --as shop_data-dump`";
+    let advice = "`skep backup restore shop_data --as shop_data-dump`";
     for intent in [restore(DATA, |_| ()), restore(DATA, |wish| wish.snapshot = "dump".into()), shop("")] {
         swarm.refuses(&intent, advice);
     }

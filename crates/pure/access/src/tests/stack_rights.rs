@@ -15,7 +15,11 @@ fn privileged(wish: &mut StackWish) {
 fn one_privilege_in_an_operators_file_refuses_all_of_it() {
     let mut swarm = Swarm::new();
     type Edit = fn(&mut StackWish);
-    let cases: [(Edit, &str); 7] = [
+    let cases: [(Edit, &str); 8] = [
+        (
+            |wish| _ = spec_in(wish, "shop_web").labels.insert("skep.volume.folders".into(), "/srv".into()),
+            "backups of the folder /srv",
+        ),
         (privileged, "service shop_web: an admin must first deploy"),
         (|wish| _ = add_mount(spec_in(wish, "shop_web"), "bank_data"), "the mount bank_data:/data"),
         (|wish| wish.services.get_mut("shop_db").unwrap().secrets[0].0 = "bank_key".into(), "the secret bank_key"),

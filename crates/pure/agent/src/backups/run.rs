@@ -109,7 +109,7 @@ impl Run {
                 Job::Save { .. } if !ordered.job.pauses() => Phase::Held,
                 Job::Save { .. } if order.stage.moment().is_some() => Phase::failed(too_late()),
                 Job::Save { .. } => Phase::Preparing(JobProgress::default()),
-                Job::SaveState { .. } | Job::Restore { .. } | Job::Upkeep { .. } => Phase::working(None),
+                _ => Phase::working(None),
             };
             let runs = phase.runs();
             self.jobs.insert(volume.clone(), phase);
@@ -264,7 +264,7 @@ fn ended(phase: &Phase, result: Result<JobResult, String>) -> Phase {
 fn max_pause(job: &Job) -> Option<Duration> {
     match job {
         Job::Save { method: Method::Paused { max_pause }, .. } => Some(*max_pause),
-        Job::Save { .. } | Job::SaveState { .. } | Job::Restore { .. } | Job::Upkeep { .. } => None,
+        _ => None,
     }
 }
 

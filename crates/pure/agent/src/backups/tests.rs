@@ -17,7 +17,14 @@ fn marker() -> Marker {
 }
 
 fn save(method: Method) -> Job {
-    Job::Save { marker: marker(), method, details: Details::default(), commands: [].into() }
+    Job::Save {
+        marker: marker(),
+        method,
+        details: Details::default(),
+        commands: [].into(),
+        dump_bytes: None,
+        had_files: false,
+    }
 }
 
 fn paused(seconds: u32) -> Job {
@@ -25,7 +32,15 @@ fn paused(seconds: u32) -> Job {
 }
 
 fn restore() -> Job {
-    Job::Restore { from: "db".into(), snapshot: "4f".into(), marker: marker(), labels: Labels::new() }
+    Job::Restore {
+        from: "db".into(),
+        snapshot: "4f".into(),
+        marker: marker(),
+        labels: Labels::new(),
+        folder: None,
+        spares_folder: false,
+        load: None,
+    }
 }
 
 fn saved(pause: Option<Duration>) -> JobResult {
@@ -252,7 +267,7 @@ fn progress_is_reported_once_a_second_and_a_change_of_state_at_once() {
     assert!(host.jobs.report(host.now).is_some());
     assert_eq!(host.jobs.wakes_at(), None);
 
-    let progress = JobProgress { files: 1, bytes: 5, total_bytes: None };
+    let progress = JobProgress { files: 1, awaits_target: false, bytes: 5, total_bytes: None };
     host.note(Event::Progress("db".into(), progress));
     assert_eq!((host.jobs.report(SECOND / 2), host.jobs.wakes_at()), (None, Some(SECOND)));
     assert_eq!(host.jobs.report(SECOND).unwrap()[RUN]["db"], JobState::Working(progress));

@@ -277,7 +277,7 @@ impl Subject<'_> {
             }
             Ok(translation) if translation.backup.is_some() && !self.has_scheduled_backup() => {
                 let problem = "It has labels of docker-volume-backup, but skep has no target or no schedule for its \
-                               volumes. Run `skep backup-target set` with --schedule.";
+                               volumes. Run `skep backup target set` with --schedule.";
                 self.row(FEATURE, first.to_owned(), "no backup is scheduled".to_owned(), Some(problem.to_owned()))
             }
             Ok(translation) => {

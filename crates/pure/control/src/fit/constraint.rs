@@ -12,6 +12,8 @@ pub(crate) struct Check {
     subject: Subject,
     equal: bool,
     value: String,
+    /// The whole constraint, as the label of a node that stands in for others has it.
+    text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,7 @@ enum Subject {
 
 impl From<Constraint> for Check {
     fn from(constraint: Constraint) -> Self {
+        let text = constraint.to_string();
         let Constraint { key, equal, value } = constraint;
         let label = |prefix: &str| match key.get(..prefix.len()) {
             Some(head) if head.eq_ignore_ascii_case(prefix) => Some(key[prefix.len()..].to_owned()),
@@ -48,12 +51,16 @@ impl From<Constraint> for Check {
                 (None, None) => Subject::Unknown,
             },
         };
-        Self { subject, equal, value }
+        Self { subject, equal, value, text }
     }
 }
 
 impl Check {
     pub(crate) fn holds(&self, node: &Node) -> bool {
+        self.is_met_by(node) || node.stands_in_for().any(|inherited| inherited == self.text)
+    }
+
+    fn is_met_by(&self, node: &Node) -> bool {
         let description = &node.description;
         match &self.subject {
             Subject::Id => self.matches(node.id.as_str()),

@@ -79,6 +79,15 @@ impl ServiceReconciler<'_> {
         let (view, now) = (self.plan.view().clone(), self.plan.now());
         let (Some(timetable), Some(schedule)) = (view.timetable(&service.id), &cron.schedule) else { return false };
         let Some(first) = timetable.next_due.filter(|first| *first <= now) else { return false };
+        if view.is_passive() {
+            self.edit_timetable(service, |timetable| cover(timetable, now));
+            self.plan.note(
+                service,
+                Feature::Schedule,
+                "A due time was left out, because the swarm is a rehearsal or is being restored.",
+            );
+            return false;
+        }
         // While due times wait for a run, each is missed at its own deadline, so that a run that hangs is noticed.
         let is_waiting = cron.overlap == Overlap::Wait && running.is_some();
         let until = if is_waiting { now.minus(cron.deadline) } else { now };

@@ -52,7 +52,8 @@ fn ends_at(plan: &Plan, task: &Task, writer: impl FnOnce() -> Option<OnlyWriter>
         return None;
     }
     let killed_after = task.stop_after().map(killed_within);
-    let wait = killed_after.max(writer().map(|writer| writer.delay))?;
+    let wait =
+        killed_after.max(writer().filter(|_| !is_of_lost_swarm(plan.view(), task)).map(|writer| writer.delay))?;
     let surely = |since: Timestamp| plan.at_the_latest(since).plus(wait);
     let view = plan.view();
     let node = view.node(task.node_id.as_ref()?);
@@ -64,6 +65,13 @@ fn ends_at(plan: &Plan, task: &Task, writer: impl FnOnce() -> Option<OnlyWriter>
         // of the removal is of no use, because it is from the clock of the manager that took the request.
         (_, _) => Some(NEVER),
     }
+}
+
+/// Whether a recovery has found the task in its backup. Nobody waits for that one's host to return.
+fn is_of_lost_swarm(view: &View, task: &Task) -> bool {
+    let recovery = view.recovery().filter(|recovery| recovery.state.is_some());
+    recovery.is_some_and(|it| it.lineage.ancestors.values().any(|until| task.meta.created_at < *until))
+        && task.node_id.as_ref().is_some_and(|id| view.node(id).is_none())
 }
 
 /// The last task of this slot that should stop and may still run, and until when.

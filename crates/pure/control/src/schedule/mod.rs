@@ -94,6 +94,11 @@ pub(crate) fn assign(view: &View, now: Timestamp, isolation: &Isolation) -> Vec<
         isolation.run(view, Part::Service(service.clone()), || {
             let mut placement = placer.nodes.placement(service);
             for (spec_version, Template { fixed, free }) in templates {
+                let tasks = || fixed.iter().chain(&free);
+                if let Some(reason) = tasks().next().and_then(|(_, task)| crate::held::reason(view, task)) {
+                    tasks().for_each(|(place, _)| placer.outcomes[*place] = Some(Outcome::Waits(reason.clone())));
+                    continue;
+                }
                 placement.mark_failing(&placer.nodes, view.failures(service), spec_version, now);
                 for &(place, task) in &fixed {
                     placer.outcomes[place] = placer.fixed(view, &mut placement, task);

@@ -8,9 +8,10 @@
 //!
 //! A service's spec is written when it differs from the revision's, and never otherwise. So a new leader repeats
 //! nothing, and no migration runs twice. `apply` and `rollback` decide the order, `health` judges the tasks, and
-//! `write` changes a service.
+//! `write` changes a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`.
 
 mod apply;
+mod data;
 mod health;
 pub(crate) mod images;
 mod leftovers;
@@ -28,9 +29,10 @@ use skep_model::stack::{Ended, Failure, Origin, Outcome, Phase, Revision, Rollou
 use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
+pub(crate) use self::data::stop_other_releases;
 pub use self::health::is_healthy;
 use self::images::Readiness;
-pub use self::images::{ImageOrders, kept_images};
+pub use self::images::{ImageOrders, images_in_use, kept_images};
 pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
 use crate::ctx::IdSource;
@@ -48,7 +50,7 @@ enum Next {
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
     let may_have_leftovers = dirty.everything || dirty.resources || dirty.world || dirty.freed;
-    for stack in view.all::<Stack>() {
+    for stack in view.all::<Stack>().filter(|_| !view.is_recovering()) {
         let part = || Part::Stack(stack.name.to_owned());
         if stack.spec.is_busy(stack.status) {
             plan.part(part(), |plan| advance(plan, &view, dirty, &stack, ids));
@@ -63,8 +65,10 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
 
 fn advance(plan: &mut Plan, view: &View, dirty: &Dirty, stack: &Stored<'_, Stack>, ids: &mut dyn IdSource) {
     let mut status = stack.status.clone();
+    status.has_data_of = crate::held::returning_to(view, stack.name).map(|revision| revision.number);
     let is_interrupted = stack.spec.is_edited || stack.spec.is_removed;
     let is_current = status.rollout.as_ref().is_some_and(|rollout| rollout.revision == stack.spec.wanted);
+
     match view.revision(stack.name, stack.spec.wanted).filter(|_| !is_interrupted) {
         None => end_up_to(view, stack, &mut status, stack.spec.wanted, &Outcome::Interrupted, plan.now()),
         Some(_) if !is_current && lookup::has_running_migration(view, stack.name) => return,
@@ -114,20 +118,30 @@ fn step(
     ids: &mut dyn IdSource,
 ) {
     let Some(rollout) = &mut status.rollout else { return };
+    let prepared = match &rollout.phase {
+        Phase::Fetching => {
+            fetch(plan, view, wanted, rollout.since).or_else(|| data::begin(plan, view, wanted, rollout, ids))
+        }
+        Phase::BackingUp(run) | Phase::Restoring(run) => data::follow(plan, view, wanted, run),
+        Phase::Applying | Phase::TakingBack { .. } => None,
+    };
     let next = match rollout.phase.clone() {
-        Phase::Fetching => match fetch(plan, view, wanted, rollout.since) {
-            Some(next) => next,
-            None => {
-                *rollout = enter(wanted.number, Phase::Applying, plan.now());
-                apply::step(plan, view, dirty, wanted, rollout, ids)
-            }
-        },
+        Phase::Fetching | Phase::BackingUp(_) | Phase::Restoring(_) => prepared.unwrap_or_else(|| {
+            *rollout = enter(wanted.number, Phase::Applying, plan.now());
+            status.has_data_of.take_if(|number| *number != wanted.number);
+            apply::step(plan, view, dirty, wanted, rollout, ids)
+        }),
         Phase::Applying => apply::step(plan, view, dirty, wanted, rollout, ids),
         Phase::TakingBack { to, failure } => rollback::step(plan, view, wanted, to, &failure, rollout, ids),
     };
     let outcome = match next {
         Next::Wait => return,
         Next::End(outcome) => outcome,
+        Next::Fail(failure)
+            if let Some(restored) = status.has_data_of.and_then(|it| view.revision(&wanted.stack, it)) =>
+        {
+            Outcome::NotRestored { failure, left: data::replaced(restored) }
+        }
         Next::Fail(failure) => match view.last_good(&wanted.stack) {
             Some(good) => {
                 *rollout = enter(wanted.number, Phase::TakingBack { to: good.number, failure }, plan.now());
@@ -142,6 +156,7 @@ fn step(
             }
         },
     };
+    status.has_data_of.take_if(|_| outcome == Outcome::Deployed);
     status.rollout = None;
     status.ended.insert(wanted.number, Ended { at: plan.now(), outcome });
 }

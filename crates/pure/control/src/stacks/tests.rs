@@ -87,7 +87,16 @@ fn admitted(view: &View, content: Content, takes_back_writers: bool) -> Vec<Chan
     let status = stored.map(|stack| stack.status.clone()).unwrap_or_default();
     let stack = Stack { wanted: number, is_edited: false, is_removed: false };
     let (origin, author, source) = (Origin::Files, "root".to_owned(), Source::default());
-    let revision = Revision { stack: STACK.into(), number, origin, author, content, source, takes_back_writers };
+    let revision = Revision {
+        data_step: Default::default(),
+        stack: STACK.into(),
+        number,
+        origin,
+        author,
+        content,
+        source,
+        takes_back_writers,
+    };
     let owner = Some(Owner::Resource(ResourceKey::of::<Stack>(STACK)));
     let revision = Resource::new(&Revision::key(STACK, number), revision).owned_by(owner);
     vec![view.put(Resource::with_status(STACK, stack, status)), view.put(revision)]

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::backup::{BackupRun, BackupTarget, JobOrder, RunOrder};
-use skep_model::resource::ONLY;
 use skep_store::View;
 
 pub(super) fn add_orders(view: &View, node: &NodeId, set: &mut AssignmentSet) {
-    let Some(stored) = view.get::<BackupTarget>(ONLY) else { return };
-    let BackupTarget { target, key, .. } = stored.spec;
-    for run in view.all::<BackupRun>().filter(|run| run.status.target_since == stored.meta.created_at) {
+    for run in view.all::<BackupRun>() {
+        let stored =
+            view.backup_target(run.spec.slot).filter(|stored| stored.meta.created_at == run.status.target_since);
+        let Some(BackupTarget { target, key, .. }) = stored.map(|stored| stored.spec) else { continue };
         let parts = run.status.parts.iter().filter(|(_, part)| part.node == *node);
         let jobs = BTreeMap::from_iter(parts.map(|(name, part)| {
             let password = key.restic_password(part.job.repository(name));

@@ -38,6 +38,7 @@ mod uses;
 mod written_folder;
 
 use skep_model::NodeId;
+use skep_model::backup::JobState;
 use skep_model::resource::{Owner, Resource, Stored};
 use skep_model::service::Service;
 use skep_model::task::TaskState;
@@ -58,6 +59,8 @@ pub(crate) use self::place::{
     Place, has_home_elsewhere, has_home_on_its_node, holds_update, place, stays_for_its_move,
 };
 use self::record::Records;
+
+pub(crate) use self::backups::{keep_loaders, protected_volumes};
 pub(crate) use self::search::{ASKING, assumed_answers, awaits_answers, silent_nodes};
 pub(crate) use self::standby::bars_promotion;
 pub(crate) use self::uses::follows_volume;
@@ -91,14 +94,13 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         });
     }
     moves::advance(plan, &uses, &mut records);
-    let mut histories = None;
-    plan.part(Part::Backups, |plan| histories = Some(backups::advance(plan, &uses, &mut records, ids)));
+    let mut histories = Vec::new();
+    plan.part(Part::Backups, |plan| histories = backups::advance(plan, &uses, &mut records, ids));
     standby::advance(plan, &uses, &mut records);
     let with_runs = plan.view().clone();
     records.write(plan, |record| homes::is_obsolete(&with_runs, &uses, record));
-    if let Some(histories) = histories {
-        histories.write(plan);
-    }
+    histories.into_iter().for_each(|of_target| of_target.write(plan));
+    plan.part(Part::Backups, |plan| policies::remember(plan, &uses));
     stop_tasks_without_their_data(plan);
 }
 
@@ -162,6 +164,7 @@ pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes
         volumes.found.clear();
         volumes.servers.clear();
         volumes.replaced.clear();
+        volumes.jobs.values_mut().flat_map(|jobs| jobs.values_mut()).for_each(JobState::reduce_to_second_format);
     }
     let HostVolumes { volumes: present, set_aside, removed, arriving, problems, found, standbys, jobs, .. } = &volumes;
     let tables = [

@@ -1,17 +1,20 @@
-//! Finds the labels that count for a volume, among those of all the mounts that write to it.
+//! Finds the labels that count for a volume, among those of all the mounts that write to it, and stores the part of
+//! them that outlives the mounts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::automation::other_tools;
 use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
-use skep_model::backup::{BackupCommands, Method, Policy, Retention};
+use skep_model::backup::{BackupCommands, Method, Off, Policy, Protection, Retention, TargetSlot};
 use skep_model::service::Service;
+use skep_model::volume::Volume;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::View;
 
 use super::record::Record;
 use super::uses::{Group, Uses};
+use crate::plan::Plan;
 
 /// The labels about a group's standby. The strictest of each counts.
 pub(super) struct StandbyWish {
@@ -22,26 +25,71 @@ pub(super) struct StandbyWish {
 
 /// The policy of each mount that writes to the volume. The store has no service with an invalid label.
 fn of_writers<'a>(uses: &'a Uses, name: &'a str) -> impl Iterator<Item = (&'a Service, Policy)> {
-    let mounts = uses.of_volume(name).flat_map(|used| used.mounts_of(name).iter().map(|mount| (&*used.service, mount)));
-    let mut written = Vec::from_iter(mounts.filter(|(_, mount)| mount.is_written));
+    let mut written = Vec::from_iter(uses.mounts(name).filter(|(_, mount)| mount.is_written));
     // The replicas of a service mostly have the same labels, which need parsing only once.
-    written.dedup_by_key(|&mut (service, mount)| (&service.id, &mount.labels));
-    written
-        .into_iter()
-        .filter_map(|(service, mount)| Some((service, Policy::of(&mount.labels, &service.spec.labels).ok()?)))
+    written.dedup_by_key(|&mut (service, mount)| (&service.id, &mount.target, &mount.labels));
+    written.into_iter().filter_map(|(service, mount)| Some((service, Policy::of_mount(&service.spec, mount).ok()?)))
 }
 
-/// The policy and the method of a volume's backups. Where services differ, one with a schedule goes first, and then one
-/// with any other label about backups. The longest retention and the shortest pause count. Returns `None` if no service
-/// writes to the volume.
-pub(super) fn for_backups(uses: &Uses, name: &str) -> Option<(Policy, Method)> {
-    let rank = |policy: &Policy| (policy.schedule.is_some(), policy.hook.is_some(), policy.is_off, policy.is_live);
-    let policies = || of_writers(uses, name).map(|(_, policy)| policy);
-    let (service, mut policy) = of_writers(uses, name).max_by_key(|(_, policy)| rank(policy))?;
-    policy.retention = policies().filter_map(|policy| policy.retention).reduce(Retention::or_more);
-    policy.max_pause = policies().filter_map(|policy| policy.max_pause).min();
-    let method = policy.method(&service.id);
-    Some((policy, method))
+/// The labels of all the volume's writers as one. Where they differ, a schedule goes first, and then any other label
+/// about backups. The longest retention and the shortest times count. Returns `None` if no service writes to it.
+fn labels(uses: &Uses, name: &str) -> Option<Policy> {
+    let all = Vec::from_iter(of_writers(uses, name).map(|(_, policy)| policy));
+    let least = |field: fn(&Policy) -> Option<Duration>| all.iter().filter_map(field).min();
+    let (_, first) = main_writer(uses, name)?;
+    let other_schedule = || all.iter().find_map(|policy| policy.schedule.clone()).filter(|_| !first.is_off);
+    Some(Policy {
+        schedule: first.schedule.clone().or_else(other_schedule),
+        retention: all.iter().filter_map(|policy| policy.retention).reduce(Retention::or_more),
+        max_pause: least(|policy| policy.max_pause),
+        standby: least(|policy| policy.standby),
+        is_standby_off: all.iter().any(|policy| policy.is_standby_off),
+        promote_within: least(|policy| policy.promote_within),
+        ..first
+    })
+}
+
+/// A job that shares a database's volume must not switch its backups off, nor take the place of its hook.
+fn main_writer<'a>(uses: &'a Uses, name: &'a str) -> Option<(&'a Service, Policy)> {
+    of_writers(uses, name).max_by_key(|(service, policy)| {
+        (!uses.is_job(&service.id), policy.schedule.is_some(), policy.hook.is_some(), policy.is_off, policy.is_live)
+    })
+}
+
+/// The policy in force. Returns `None` if the swarm has never seen the labels of a writer.
+pub(super) fn protection(view: &View, uses: &Uses, name: &str) -> Option<Protection> {
+    let stored = view.protection(name).cloned();
+    let Some(labels) = labels(uses, name) else { return stored };
+    let mut protection = stored.unwrap_or_default();
+    protection.follow(&labels);
+    protection.folder = uses.mounts(name).find_map(|(_, mount)| mount.folder.clone()).or(protection.folder);
+    if protection.folder.is_some() && !view.has_full_backups() {
+        protection.off = Some(Off::UntilUsed);
+    }
+    Some(protection)
+}
+
+/// Stores each volume's policy. Without a target, a volume without labels needs no record.
+pub(super) fn remember(plan: &mut Plan, uses: &Uses) {
+    let view = plan.view().clone();
+    let has_target = view.backup_target(TargetSlot::First).is_some();
+    for name in view.all::<Volume>().map(|volume| volume.name).filter(|_| view.has_full_backups()) {
+        let (Some(new), stored) = (protection(&view, uses, name), view.protection(name)) else { continue };
+        if stored.map_or(has_target || new != Protection::default(), |stored| *stored != new) {
+            plan.push(view.protect(name, new));
+        }
+    }
+}
+
+/// A hook needs a task. Without one nothing writes, so the files are as good as a dump.
+pub(super) fn method(uses: &Uses, name: &str) -> Method {
+    let writer = main_writer(uses, name);
+    let Some(((service, _), mut policy)) = writer.zip(labels(uses, name)) else {
+        return Method::Paused { max_pause: DEFAULT_MAX_PAUSE };
+    };
+    let is_meant_to_run = uses.of_volume(name).any(|used| used.service.id == service.id && used.slot.is_some());
+    policy.hook.take_if(|_| !is_meant_to_run);
+    policy.method(&service.id)
 }
 
 /// The commands that the volume's writers run around its backup.
@@ -53,13 +101,13 @@ pub(super) fn commands(view: &View, uses: &Uses, name: &str) -> BTreeMap<Service
 }
 
 /// Returns `None` if no volume of the group asks for a standby.
-pub(super) fn for_standby(uses: &Uses, group: &Group<'_>) -> Option<StandbyWish> {
-    let policies = Vec::from_iter(group.names.iter().flat_map(|name| of_writers(uses, name)).map(|(_, policy)| policy));
-    let least = |field: fn(&Policy) -> Option<Duration>| policies.iter().filter_map(field).min();
+pub(super) fn for_standby(view: &View, uses: &Uses, group: &Group<'_>) -> Option<StandbyWish> {
+    let policies = Vec::from_iter(group.names.iter().filter_map(|name| protection(view, uses, name)));
+    let pauses = group.names.iter().filter_map(|name| labels(uses, name)?.max_pause);
     Some(StandbyWish {
-        every: least(|policy| policy.standby)?,
-        max_pause: least(|policy| policy.max_pause).unwrap_or(DEFAULT_MAX_PAUSE),
-        promote_within: least(|policy| policy.promote_within),
+        every: policies.iter().filter_map(|policy| policy.standby).min()?,
+        max_pause: pauses.min().unwrap_or(DEFAULT_MAX_PAUSE),
+        promote_within: policies.iter().filter_map(|policy| policy.promote_within).min(),
     })
 }
 

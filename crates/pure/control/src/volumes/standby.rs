@@ -39,9 +39,16 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
                     volume.retire_standby(now);
                 }
             }
-            match policies::for_standby(uses, &group) {
-                // A stack that is removed and deployed again keeps its standby.
-                None if group.uses.is_empty() => volumes.iter_mut().for_each(|volume| leave_group(records, volume)),
+            match policies::for_standby(&view, uses, &group) {
+                // The volumes that had their standby together keep it together, although no task joins them now.
+                Some(_) if group.uses.is_empty() && volumes.iter().all(|volume| shares_standby(&view, volume)) => {
+                    volumes.iter_mut().for_each(|volume| leave_group(records, volume))
+                }
+
+                // The labels that asked for this standby went before the swarm could store them.
+                None if group.uses.is_empty() && group.names.iter().all(|name| view.protection(name).is_none()) => {
+                    volumes.iter_mut().for_each(|volume| leave_group(records, volume))
+                }
                 None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
                 // A promotion would start the tasks on an empty folder.
                 Some(_) if volumes.iter().any(|volume| volume.tie_to_host().is_some()) => {
@@ -58,6 +65,10 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
             records.replace(volumes);
         });
     }
+}
+
+fn shares_standby(view: &View, volume: &Record) -> bool {
+    volume.status.standby.as_ref().is_some_and(|standby| standby.group.len() > 1 && view.node(&standby.node).is_some())
 }
 
 /// Whether the volume itself is on the standby's node, or on its way there.

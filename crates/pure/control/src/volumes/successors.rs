@@ -38,7 +38,7 @@ pub(super) fn all_successors(view: &View) -> Vec<Task> {
         let homes = Vec::from_iter(volumes.iter().filter_map(|volume| view.node(volume.status.home.node()?)));
         volumes.iter().any(|volume| volume.spec.move_to.is_some() || volume.status.moving.is_some())
             || homes.iter().any(|home| home.id != homes[0].id || !can_keep(group)(home))
-            || policies::for_standby(&uses, group).is_some()
+            || policies::for_standby(view, &uses, group).is_some()
     };
     uses.groups(view).iter().filter(may_leave).flat_map(|group| successors(view, group)).collect()
 }

@@ -57,6 +57,9 @@ pub(super) struct Uses {
     by_service: BTreeMap<ServiceId, Range<usize>>,
     /// The group of each volume whose tasks follow its home.
     groups: BTreeMap<String, Arc<Members>>,
+    /// The mounts of jobs between their runs, by the volume's name. They hold no data in place, but their labels count.
+    idle: BTreeMap<String, Vec<(Arc<Service>, HomedMount)>>,
+    jobs: BTreeSet<ServiceId>,
 }
 
 /// The volumes of a group, and the positions in [`Uses::all`] of the slots that decide where it can be.
@@ -81,6 +84,7 @@ impl Uses {
         let mut uses = Self::default();
         for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
             let first = uses.all.len();
+            uses.jobs.extend(is_job(view, service).then(|| service.id.clone()));
             let mut by_slot: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
             for (slot, task) in view.tasks_of_service(&service.id).filter_map(|task| Some((task.slot?, task))) {
                 by_slot.entry(slot).or_default().push(task.clone());
@@ -103,6 +107,13 @@ impl Uses {
                 let waiting_pod = waiting.map(|task| task.spec.clone());
                 uses.all.push(Use { service: service.clone(), slot, tasks, mounts, waiting_pod });
             }
+            if first == uses.all.len() {
+                let of_slots = by_slot.into_keys().chain([0]).flat_map(|slot| mounts::of_slot(service, slot));
+                let mounts = claims::resolve(view, &service.spec.task, of_slots.collect());
+                for mount in mounts.into_iter().filter(|mount| !is_barred(view, mount)) {
+                    uses.idle.entry(mount.name.clone()).or_default().push((service.clone(), mount));
+                }
+            }
             uses.by_service.insert(service.id.clone(), first..uses.all.len());
         }
         let mut groups = BTreeMap::new();
@@ -115,12 +126,23 @@ impl Uses {
         Self { groups, ..uses }
     }
 
+    pub(super) fn is_job(&self, service: &ServiceId) -> bool {
+        self.jobs.contains(service)
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.by_name.keys()
     }
 
     pub(super) fn of_volume(&self, name: &str) -> impl Iterator<Item = &Use> + use<'_> {
         self.by_name.get(name).into_iter().flatten().map(|position| &self.all[*position])
+    }
+
+    /// All mounts of a volume, also those of jobs that do not run now.
+    pub(super) fn mounts<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a Service, &'a HomedMount)> {
+        let of_slots =
+            self.of_volume(name).flat_map(|used| used.mounts_of(name).iter().map(|mount| (&*used.service, mount)));
+        of_slots.chain(self.idle.get(name).into_iter().flatten().map(|(service, mount)| (&**service, mount)))
     }
 
     pub(super) fn of_service<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a Use> {
@@ -234,10 +256,14 @@ pub(super) fn is_closed_to_pod(node: &Node, template: &TaskSpec) -> bool {
     template.scheduling().is_some_and(|rules| is_cordoned || !rules.tolerates(node, TaintEffect::NoSchedule))
 }
 
+fn is_job(view: &View, service: &Service) -> bool {
+    service.spec.mode.is_job() || view.is_scheduled(&service.spec)
+}
+
 /// The slots that have a task, or a single `None` for a service without tasks. A job that has ended has none, so that
 /// its constraints no longer hold the data in place.
 fn slots(view: &View, service: &Service) -> BTreeSet<Option<u64>> {
-    let is_job = service.spec.mode.is_job() || view.is_scheduled(&service.spec);
+    let is_job = is_job(view, service);
     let tasks = view.tasks_of_service(&service.id).filter(|t| if is_job { t.is_live() } else { t.is_wanted() });
     let slots: BTreeSet<_> = tasks.map(|task| task.slot).collect();
     if slots.is_empty() && !is_job { BTreeSet::from([None]) } else { slots }

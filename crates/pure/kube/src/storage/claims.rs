@@ -20,7 +20,7 @@ pub(super) const SPEC_FIELDS: Fields = &[
     ("accessModes selector storageClassName volumeName", Use::Done),
     ("resources", Use::NoEffect("the size chooses among PersistentVolumes, and does not limit what a pod writes")),
     ("volumeMode", Use::Only(&["Filesystem"], "volumes are folders")),
-    ("dataSource dataSourceRef", Use::Refused("fill the claim's volume with `skep volume restore`")),
+    ("dataSource dataSourceRef", Use::Refused("fill the claim's volume with `skep backup restore`")),
     ("volumeAttributesClassName", Use::Refused("skep has no CSI")),
 ];
 

@@ -11,7 +11,7 @@ use crate::schedule::Schedule;
 /// Time after its due time at which a backup is late, unless the next is due sooner.
 const GRACE: Duration = Duration::from_hours(6);
 
-/// The resource that has the volume's name, or [`super::SWARM_STATE`]. Only the leader writes it.
+/// The resource is named by [`super::TargetSlot::history_name`]. Only the leader writes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupHistory {
@@ -32,6 +32,15 @@ pub struct BackupHistory {
     pub upkeep_failure: Option<BackupFailure>,
     /// True if a backup has succeeded since the last upkeep began.
     pub needs_upkeep: bool,
+    /// Time at which it lost its schedule, although nobody ended its backups by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unscheduled_at: Option<Timestamp>,
+    /// Size of the last good dump, while a snapshot of the files is newer or an older dump was loaded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dump_bytes: Option<u64>,
+    /// True if the last upkeep was not allowed to delete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_append_only: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +61,11 @@ pub struct Trial {
 }
 
 impl BackupHistory {
+    /// The size with which the next dump is compared.
+    pub fn expected_dump_bytes(&self) -> Option<u64> {
+        self.dump_bytes.or(self.last_good.as_ref().filter(|last| last.is_dump()).map(|dump| dump.bytes))
+    }
+
     pub fn next_due(&self) -> Option<Timestamp> {
         self.schedule.as_ref()?.next_after(self.covered_until)
     }

@@ -2,6 +2,7 @@
 //!
 //! Each label may be on the volume or on a service that writes to it. The volume's goes first.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,8 +12,10 @@ use crate::error::{Invalid, invalid};
 use crate::schedule::Schedule;
 use crate::service::ServiceSpec;
 use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
+use crate::task::Mount;
 use crate::time::duration_within;
-use crate::volume::mounts::has_mount_with_home;
+use crate::volume::database;
+use crate::volume::mounts::{FOLDERS_LABEL, HomedMount, has_mount_with_home, written_with_home};
 use crate::{Labels, ServiceId};
 
 pub const SCHEDULE_LABEL: &str = "skep.backup";
@@ -20,10 +23,12 @@ pub const KEEP_LABEL: &str = "skep.backup.keep";
 pub const CONSISTENCY_LABEL: &str = "skep.backup.consistency";
 pub const HOOK_LABEL: &str = "skep.backup.hook";
 pub const HOOK_FILE_LABEL: &str = "skep.backup.hook.file";
+pub const LOAD_LABEL: &str = "skep.backup.hook.load";
 pub const MAX_PAUSE_LABEL: &str = "skep.volume.max-pause";
 pub const STANDBY_LABEL: &str = "skep.volume.standby";
 pub const PROMOTE_LABEL: &str = "skep.volume.standby.promote";
-pub const LABELS: [&str; 8] = [
+pub const LABELS: [&str; 9] = [
+    LOAD_LABEL,
     SCHEDULE_LABEL,
     KEEP_LABEL,
     CONSISTENCY_LABEL,
@@ -49,9 +54,12 @@ pub struct Policy {
     pub is_live: bool,
     pub hook: Option<String>,
     pub hook_file: Option<String>,
+    /// The command that reads the hook's dump back.
+    pub load: Option<String>,
     pub max_pause: Option<Duration>,
     /// Time between the rounds of a standby.
     pub standby: Option<Duration>,
+    pub is_standby_off: bool,
     /// Greatest age of a standby that is promoted without a user.
     pub promote_within: Option<Duration>,
 }
@@ -74,31 +82,43 @@ pub enum Method {
 
 impl Policy {
     pub fn of(volume: &Labels, service: &Labels) -> Result<Self, Invalid> {
-        let labels = Layers([volume, service]);
+        let labels = Layers { volume, service, inherits_hook: !volume.contains_key(CONSISTENCY_LABEL) };
+        if labels.get(HOOK_LABEL).is_some() && labels.get(CONSISTENCY_LABEL).is_some() {
+            return invalid(format!("the labels {HOOK_LABEL} and {CONSISTENCY_LABEL} exclude each other: remove one"));
+        }
+        for (key, needed) in [(HOOK_FILE_LABEL, HOOK_LABEL), (LOAD_LABEL, HOOK_LABEL), (PROMOTE_LABEL, STANDBY_LABEL)] {
+            if labels.get(key).is_some() && labels.get(needed).is_none() {
+                return invalid(format!("label {key} has no effect without {needed}: add that"));
+            }
+        }
+        Self::read(&labels)
+    }
+
+    /// The policy of one mount. The service's hook counts only for the mount that has the database.
+    pub fn of_mount(spec: &ServiceSpec, mount: &HomedMount) -> Result<Self, Invalid> {
+        let has_hook = matches!(hook_candidates(spec)[..], [only] if only.target == mount.target);
+        let inherits_hook = has_hook || mount.labels.contains_key(HOOK_LABEL);
+        Self::read(&Layers { volume: &mount.labels, service: &spec.labels, inherits_hook })
+    }
+
+    fn read(labels: &Layers<'_>) -> Result<Self, Invalid> {
         let is_off = labels.get(SCHEDULE_LABEL) == Some("off");
-        let policy = Self {
+        Ok(Self {
             is_off,
             schedule: if is_off { None } else { labels.read(SCHEDULE_LABEL, str::parse)? },
             retention: labels.read(KEEP_LABEL, str::parse)?,
             is_live: labels.read(CONSISTENCY_LABEL, is_live)?.unwrap_or(false),
             hook: labels.read(HOOK_LABEL, hook)?,
             hook_file: labels.read(HOOK_FILE_LABEL, file_name)?,
+            load: labels.read(LOAD_LABEL, hook)?,
+            is_standby_off: labels.get(STANDBY_LABEL) == Some("off"),
             max_pause: labels.duration(MAX_PAUSE_LABEL, Duration::from_mins(10), "1s to 10m, such as 30s")?,
             standby: match labels.get(STANDBY_LABEL) {
                 Some("off") => None,
                 _ => labels.duration(STANDBY_LABEL, Duration::from_hours(24), "1s to 24h, such as 1m, or off")?,
             },
             promote_within: labels.duration(PROMOTE_LABEL, Duration::from_hours(168), "1s to 168h, such as 5m")?,
-        };
-        if policy.hook.is_some() && labels.get(CONSISTENCY_LABEL).is_some() {
-            return invalid(format!("the labels {HOOK_LABEL} and {CONSISTENCY_LABEL} exclude each other: remove one"));
-        }
-        for (key, needed) in [(HOOK_FILE_LABEL, HOOK_LABEL), (PROMOTE_LABEL, STANDBY_LABEL)] {
-            if labels.get(key).is_some() && labels.get(needed).is_none() {
-                return invalid(format!("label {key} has no effect without {needed}: add that"));
-            }
-        }
-        Ok(policy)
+        })
     }
 
     /// `service` is the one whose mount has this policy.
@@ -120,15 +140,44 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
     let none = Labels::new();
     let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
     for volume in of_volumes.chain([&none]) {
+        crate::labels::check(crate::labels::Object::Volume, volume)?;
         check_promotion(&Policy::of(volume, &spec.labels)?, stop_after(&spec.labels)?)?;
+    }
+    if let [one, other, ..] = hook_candidates(spec)[..] {
+        return invalid(format!(
+            "label {HOOK_LABEL}: the service writes to {} and {}, and a dump replaces the backup of only one; put the \
+             label on the database's volume",
+            one.source, other.source
+        ));
     }
     match LABELS.into_iter().find(|key| spec.labels.get(*key).is_some_and(|value| value != "off")) {
         Some(key) if !has_mount_with_home(spec) => invalid(format!(
             "label {key} has no effect, because the service writes to no volume that has a home: mount a named local \
-             volume, with one replica or with {{{{.Task.Slot}}}} in its name"
+             volume, with one replica or with {{{{.Task.Slot}}}} in its name, or list a folder of the host in the \
+             label {FOLDERS_LABEL}"
         )),
         Some(_) | None => Ok(()),
     }
+}
+
+/// The mounts whose data a hook on the service may dump: one for each volume or folder, and of a known database only
+/// those with its data.
+fn hook_candidates(spec: &ServiceSpec) -> Vec<&Mount> {
+    if !spec.labels.contains_key(HOOK_LABEL) {
+        return Vec::new();
+    }
+    let has_own_method = |labels: &Labels| {
+        labels.contains_key(HOOK_LABEL)
+            || labels.contains_key(CONSISTENCY_LABEL)
+            || labels.get(SCHEDULE_LABEL).is_some_and(|value| value == "off")
+    };
+    let mut mounts = Vec::from_iter(written_with_home(spec));
+    let of_database = BTreeSet::from_iter(spec.task.containers().flat_map(database::mounts).map(|mount| &mount.source));
+    mounts.retain(|mount| of_database.is_empty() || of_database.contains(&mount.source));
+    let mut seen = BTreeSet::new();
+    mounts.retain(|mount| seen.insert(&mount.source));
+    mounts.retain(|mount| !mount.volume.as_ref().is_some_and(|volume| has_own_method(&volume.labels)));
+    mounts
 }
 
 /// The old task may write until `stop_after` has passed, so that time counts towards the standby's age.
@@ -146,11 +195,17 @@ fn check_promotion(policy: &Policy, stop_after: Option<Duration>) -> Result<(), 
 }
 
 /// Labels in the order in which they count.
-struct Layers<'a>([&'a Labels; 2]);
+struct Layers<'a> {
+    volume: &'a Labels,
+    service: &'a Labels,
+    /// False if the service's labels about a hook do not count.
+    inherits_hook: bool,
+}
 
 impl Layers<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().find_map(|labels| labels.get(key)).map(String::as_str)
+        let inherited = self.service.get(key).filter(|_| self.inherits_hook || !key.starts_with(HOOK_LABEL));
+        self.volume.get(key).or(inherited).map(String::as_str)
     }
 
     fn read<T>(&self, key: &str, parse: impl Fn(&str) -> Result<T, Invalid>) -> Result<Option<T>, Invalid> {
@@ -172,7 +227,8 @@ fn is_live(text: &str) -> Result<bool, Invalid> {
     }
 }
 
-fn hook(text: &str) -> Result<String, Invalid> {
+/// Checks a hook or a load command.
+pub fn hook(text: &str) -> Result<String, Invalid> {
     if text.trim().is_empty() || text.len() > MAX_HOOK_BYTES || text.contains('\0') {
         return invalid(format!(
             "must be a command of at most {MAX_HOOK_BYTES} bytes, such as `pg_dumpall -U postgres`"
@@ -189,7 +245,6 @@ fn file_name(text: &str) -> Result<String, Invalid> {
 mod tests {
     use super::*;
     use crate::service::Mode;
-    use crate::task::Mount;
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

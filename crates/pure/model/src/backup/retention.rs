@@ -62,8 +62,8 @@ impl Retention {
 
     /// Returns the snapshots to remove, newest first. These stay whatever the rule says:
     ///
-    /// - the newest snapshot, and the newest one that is not `live`;
-    /// - those whose ids are in `keep`;
+    /// - the newest snapshot, the newest one that is not `live`, and the newest one that is not empty;
+    /// - those whose ids are in `keep`, and those that prove the time of another wrong;
     /// - those that skep did not make, or that have another [owner](super::Details::owner);
     /// - those dated after `now`. They count for no rule, so a wrong clock cannot push out the real ones.
     pub fn expired<'a>(
@@ -82,9 +82,19 @@ impl Retention {
         candidates.sort_by(|a, b| (b.moment, &b.id).cmp(&(a.moment, &a.id)));
 
         let mut kept: BTreeSet<&String> = keep.iter().collect();
-        kept.extend(candidates.iter().take(self.last.max(1) as usize).map(|snapshot| &snapshot.id));
+        let own = Vec::from_iter(candidates.iter().copied().filter(|it| !it.details.is_extra && !it.is_hollow()));
+        kept.extend(self.kept_of(&candidates).into_iter().chain(self.kept_of(&own)));
+        kept.extend(candidates.iter().find(|snapshot| snapshot.bytes > 0).map(|snapshot| &snapshot.id));
+        let exists = |id: &String| snapshots.iter().any(|snapshot| snapshot.id == *id);
+        kept.extend(candidates.iter().filter(|it| it.details.supersedes.iter().any(exists)).map(|it| &it.id));
         let consistent = candidates.iter().find(|snapshot| snapshot.consistency != Some(Consistency::Live));
         kept.extend(consistent.map(|snapshot| &snapshot.id));
+        candidates.into_iter().filter(|snapshot| !kept.contains(&snapshot.id)).collect()
+    }
+
+    /// Returns the ids that the counts keep. The newest candidate comes first.
+    fn kept_of<'a>(&self, candidates: &[&'a Snapshot]) -> Vec<&'a String> {
+        let mut kept = Vec::from_iter(candidates.iter().take(self.last.max(1) as usize).map(|snapshot| &snapshot.id));
         let rules: [(u32, Period); 5] = [
             (self.hourly, |moment| moment.div_euclid(HOUR_NANOS)),
             (self.daily, |moment| moment.div_euclid(DAY_NANOS)),
@@ -96,7 +106,7 @@ impl Retention {
             let periods = candidates.chunk_by(|a, b| period(a.moment.0) == period(b.moment.0));
             kept.extend(periods.take(count as usize).map(|snapshots| &snapshots[0].id));
         }
-        candidates.into_iter().filter(|snapshot| !kept.contains(&snapshot.id)).collect()
+        kept
     }
 }
 
@@ -197,6 +207,25 @@ mod tests {
         assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), hours);
         all[1].details = super::super::Details { stack: Some("another".to_owned()), ..Default::default() };
         assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), hours);
+    }
+
+    #[test]
+    fn snapshots_for_deploys_and_for_neighbours_push_out_none_of_a_volumes_own() {
+        let hours = ["2026-01-01T00", "2026-01-02T00", "2026-01-03T00", "2026-01-04T00"];
+        let mut all = snapshots(&hours);
+        all[2..].iter_mut().for_each(|snapshot| snapshot.details.is_extra = true);
+        assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), [hours[1], hours[3]]);
+    }
+
+    #[test]
+    fn a_snapshot_from_the_future_is_not_the_newest_even_when_its_date_has_come() {
+        let hours = ["2026-01-01T00", "2026-01-02T00", "2026-05-01T00"];
+        let mut all = snapshots(&hours);
+        let newest = |all: &[Snapshot], now| super::super::dependable(all, moment(now))[0].id.clone();
+        assert_eq!(newest(&all, "2026-02-01T00"), hours[1]);
+        all[1].details.supersedes = vec![hours[2].to_owned()];
+        assert_eq!(newest(&all, "2026-06-01T00"), hours[1]);
+        assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), hours[1..]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub struct TargetRow {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackupRow {
-    /// `ok`, `none` before the first backup, `no-target`, `overdue`, `failed`, or `upkeep-failed`.
+    /// `ok`, `none` before the first backup, `no-target`, `unscheduled`, `overdue`, `failed`, or `upkeep-failed`.
     pub state: String,
     /// The state in a sentence, with the reason of a problem.
     pub summary: String,
@@ -81,6 +81,10 @@ pub struct SnapshotRow {
     pub revision: u64,
     /// Other volumes of the same tasks, which a restore in place takes along.
     pub companions: Vec<String>,
+    /// Name of the swarm that made it.
+    pub swarm: String,
+    /// In a listing, the reason why a restore takes it only by its id, such as `another swarm's`.
+    pub remark: String,
     pub files: u64,
     pub bytes: u64,
 }
@@ -97,6 +101,8 @@ pub struct RunRow {
     pub state: String,
     /// False if the leader began it by a schedule.
     pub requested: bool,
+    /// True if it uses the second target.
+    pub second: bool,
     pub created_at: String,
     /// Empty until it has ended. The leader removes a run some time after that.
     pub ended_at: String,
@@ -131,4 +137,68 @@ pub struct JobRow {
     pub added_bytes: Option<u64>,
     /// Time for which a backup froze the writers.
     pub pause_seconds: Option<f64>,
+}
+
+/// The protection of all data in the swarm.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BackupStatus {
+    /// True while the swarm is a restored copy that has not been told that it is production.
+    pub rehearsal: bool,
+    /// Unprotected data comes first.
+    pub data: Vec<DataRow>,
+    /// Sentences about the whole swarm.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DataRow {
+    pub name: String,
+    /// `volume`, `folder`, `claim`, `state` or `image`.
+    pub kind: String,
+    pub stack: String,
+    /// Hostnames of the nodes that have it.
+    pub node: String,
+    /// `unprotected`, `failing`, `pending` before its first scheduled backup, `off` or `protected`.
+    pub protection: String,
+    pub schedule: String,
+    /// Time of the data in its last good backup.
+    pub last_backup: String,
+    /// The same in the second target.
+    pub second_backup: String,
+    /// Time of its last test restore.
+    pub tried_at: String,
+    /// The loss if all hosts were lost now, such as `everything` or `the last 3 hours`.
+    pub would_lose: String,
+    /// The reason, and what to do.
+    pub note: String,
+}
+
+/// The progress of a swarm that was restored from a backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RecoveryRow {
+    pub rehearsal: bool,
+    /// True while images or data are on their way.
+    pub fetching: bool,
+    pub jobs: Vec<JobRow>,
+    /// A sentence for each thing that has not come back.
+    pub missing: Vec<String>,
+    /// A sentence for each service that is still starting.
+    pub starting: Vec<String>,
+    /// A sentence for each service that will not start by itself.
+    pub stuck: Vec<String>,
+}
+
+/// An entry of a folder in a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct SnapshotFile {
+    /// From the volume's root.
+    pub path: String,
+    /// `file`, `folder`, `link` or `special`.
+    pub kind: String,
+    pub bytes: u64,
+    pub modified: String,
 }

@@ -38,6 +38,8 @@ pub struct VolumeRow {
     pub failure: Option<FailedMove>,
     /// Null if the volume has no schedule and was never backed up.
     pub backup: Option<BackupRow>,
+    /// The same for the second target.
+    pub second_backup: Option<BackupRow>,
     /// Its part in the backup, restore or upkeep that is under way, or else in the next that waits.
     pub job: Option<JobRow>,
     /// Null if no label asks for a standby.

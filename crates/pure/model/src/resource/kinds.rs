@@ -6,7 +6,7 @@ use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
 use crate::anywhere::TunnelKeys;
 use crate::automation::AutomationRecord;
-use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
+use crate::backup::{BackupHistory, BackupRun, BackupTarget, Protection, Recovery, ReleaseBackup, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
 use crate::data_set::DataSet;
 use crate::images::HostImages;
@@ -119,4 +119,14 @@ kinds! {
     "route-set": spec RouteSet, status (), format 2;
     "call-rule": spec CallRule, status (), format 2;
     "data-histories": spec DataHistory, status (), format 3;
+    "protection": spec Protection, status (), format 3;
+    "recovery": spec Recovery, status (), format 3;
+    "release-backup": spec ReleaseBackup, status (), format 3;
+}
+
+impl crate::backup::TargetSlot {
+    /// Name of its [`BackupTarget`].
+    pub fn resource_name(self) -> &'static str {
+        if self.is_first() { super::ONLY } else { "second" }
+    }
 }

@@ -1,13 +1,15 @@
 //! A revision: everything that one deploy of a stack asked for. It never changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::NetworkId;
+use crate::backup::Restoration;
 use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
 use crate::service::ServiceSpec;
+use crate::storage::holds_data;
 
 /// The resource is named by [`Revision::key`], and owned by its stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,6 +24,25 @@ pub struct Revision {
     pub source: Source,
     /// After a failure, also roll back a service whose new image has run on its volumes.
     pub takes_back_writers: bool,
+    #[serde(default, skip_serializing_if = "DataStep::is_usual")]
+    pub data_step: DataStep,
+}
+
+/// The work on a stack's data before a revision's services are written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataStep {
+    /// A backup of the protected volumes, if the revision can change their data.
+    #[default]
+    BackUp,
+    Skip,
+    /// The volumes return to these snapshots.
+    Restore(BTreeMap<String, Restoration>),
+}
+
+impl DataStep {
+    fn is_usual(&self) -> bool {
+        *self == Self::BackUp
+    }
 }
 
 impl Revision {
@@ -105,6 +126,22 @@ pub struct Source {
 }
 
 impl Content {
+    /// The first service that can change the form of the data: a migration that runs, or a writer with a new image.
+    /// `before` returns a service's spec before the deploy.
+    pub fn data_changer<'a>(&self, before: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Option<&str> {
+        let gates = self.services.values().flat_map(|service| &service.gates);
+        let migrations =
+            BTreeSet::from_iter(gates.filter(|gate| gate.condition == Condition::Completed).map(|gate| &gate.service));
+        let changes_data = |name: &String, spec: &ServiceSpec| {
+            let old = before(name);
+            let had_image = |image: &str| old.is_some_and(|old| old.task.containers().any(|it| it.image == image));
+            let mut new = spec.task.containers().filter(|container| !had_image(&container.image));
+            (migrations.contains(name) && old != Some(spec))
+                || new.any(|container| container.mounts.iter().any(|mount| !mount.read_only && holds_data(mount)))
+        };
+        self.services.iter().find(|(name, entry)| changes_data(name, &entry.spec)).map(|(name, _)| name.as_str())
+    }
+
     /// Whether another service waits for this one to complete.
     pub fn is_migration(&self, name: &str) -> bool {
         let mut gates = self.services.values().flat_map(|service| &service.gates);

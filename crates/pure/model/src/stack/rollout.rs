@@ -20,6 +20,10 @@ pub struct Rollout {
 pub enum Phase {
     /// The nodes fetch the images. No service has changed yet.
     Fetching,
+    /// The run with this name backs the stack's volumes up. No service has changed yet.
+    BackingUp(String),
+    /// The run with this name restores them.
+    Restoring(String),
     Applying,
     /// The services return to the revision `to`.
     TakingBack {

@@ -30,6 +30,8 @@ pub const FOLDER_LABEL: &str = "skep.volume.folder";
 pub struct HomedMount {
     /// Name of the volume, with templates filled in.
     pub name: String,
+    /// The path in the container. Empty for a folder of which the task mounts only parts.
+    pub target: String,
     pub is_written: bool,
     /// True if several replicas use the name, and no label says whether they share the volume. They follow a home that
     /// it has, but a new volume gets none for their sake.
@@ -43,14 +45,13 @@ pub struct HomedMount {
 impl HomedMount {
     /// The mount of the marker volume that stands for a folder of the host.
     pub fn marker(name: String, folder: &str) -> Self {
-        // A backup of the marker would pass for one of the folder.
-        let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
         Self {
             name,
+            target: String::new(),
             is_written: true,
             is_common: false,
             folder: Some(folder.to_owned()),
-            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            labels: [(FOLDER_LABEL.to_owned(), folder.to_owned())].into(),
         }
     }
 
@@ -115,6 +116,11 @@ fn labelled_folders(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.labels.get(FOLDERS_LABEL).into_iter().flat_map(|folders| folders.split(','))
 }
 
+/// The folders in [`FOLDERS_LABEL`] that the service does not mount whole. Their backups reach beyond its mounts.
+pub fn wider_folders(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    labelled_folders(spec).filter(|folder| spec.task.mounts().filter_map(host_path).all(|path| clean(path) != *folder))
+}
+
 /// The marker volumes of the folders in [`FOLDERS_LABEL`] that a task mounts. Services of one stack share them.
 fn folder_markers(spec: &ServiceSpec, template: &TaskSpec) -> Vec<HomedMount> {
     let stack = spec.labels.get(STACK_LABEL);
@@ -123,7 +129,10 @@ fn folder_markers(spec: &ServiceSpec, template: &TaskSpec) -> Vec<HomedMount> {
         let is_written = template.mounts().filter(is_inside).map(|mount| !mount.read_only).max()?;
         let mut marker = HomedMount::marker(marker_name(stack.unwrap_or(&spec.name), folder), folder);
         marker.labels.extend(stack.map(|stack| (STACK_LABEL.to_owned(), stack.clone())));
-        Some(HomedMount { is_written, ..marker })
+        let whole = template.mounts().find(|mount| host_path(mount).is_some_and(|path| clean(path) == folder));
+        let own_labels = whole.into_iter().flat_map(|mount| &mount.volume).flat_map(|volume| volume.labels.clone());
+        marker.labels.extend(own_labels.filter(|(key, _)| key.starts_with("skep.backup")));
+        Some(HomedMount { is_written, target: whole.map(|mount| mount.target.clone()).unwrap_or_default(), ..marker })
     };
     labelled_folders(spec).filter(|_| follows_homes(spec)).filter_map(marker).collect()
 }
@@ -162,10 +171,18 @@ pub fn may_have_homes(spec: &ServiceSpec, template: &TaskSpec) -> bool {
         || local_mounts(spec, template).any(|mount| !wants_slots_apart(spec) || mount.source.contains("{{"))
 }
 
-/// Whether the service's template writes to a volume that can have a home.
+/// Whether the service's template writes to a volume or a folder that can have a home.
 pub fn has_mount_with_home(spec: &ServiceSpec) -> bool {
-    let mut written = local_mounts(spec, &spec.task).filter(|mount| !mount.read_only);
-    written.any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
+    written_with_home(spec)
+        .any(|mount| !has_slots_apart(spec) || mount.source.contains("{{") || host_path(mount).is_some())
+}
+
+/// The template's writable mounts that can follow a home, with some number of replicas.
+pub(crate) fn written_with_home(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let is_labelled = move |path: &str| labelled_folders(spec).any(|folder| is_within(&clean(path), folder));
+    let folders =
+        spec.task.mounts().filter(move |mount| follows_homes(spec) && host_path(mount).is_some_and(is_labelled));
+    local_mounts(spec, &spec.task).chain(folders).filter(|mount| !mount.read_only)
 }
 
 /// The mounts of a task that follow a home.
@@ -191,7 +208,14 @@ fn homed(service: &Service, template: &TaskSpec, service_labels: &Labels, slot: 
         }
         let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
         let labels = labels.filter_map(|(key, value)| Some((key.clone(), fill(value, slot)?)));
-        Some(HomedMount { name, is_written: !mount.read_only, is_common, folder: None, labels: labels.collect() })
+        Some(HomedMount {
+            name,
+            target: mount.target.clone(),
+            is_written: !mount.read_only,
+            is_common,
+            folder: None,
+            labels: labels.collect(),
+        })
     });
     let homed = homed.chain(folder_markers(&service.spec, template));
     homed.filter(|mount| crate::names::is_volume_name(&mount.name)).collect()

@@ -45,6 +45,8 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             let phase = match rollout.map(|rollout| &rollout.phase) {
                 None => "waiting",
                 Some(Phase::Fetching) => "fetching",
+                Some(Phase::BackingUp(_)) => "backing-up",
+                Some(Phase::Restoring(_)) => "restoring",
                 Some(Phase::Applying) => "applying",
                 Some(Phase::TakingBack { .. }) => "taking-back",
             };

@@ -70,6 +70,7 @@ impl Swarm {
         let content =
             Content { services: [("shop_db".into(), db), ("shop_web".into(), web)].into(), ..Content::default() };
         let revision = Revision {
+            data_step: Default::default(),
             stack: "shop".into(),
             number,
             origin: Origin::Files,
@@ -84,7 +85,7 @@ impl Swarm {
         let rollout = outcome.is_none().then_some(rollout);
         ended.extend(outcome.map(|outcome| (number, Ended { at: NOW, outcome })));
         let stack = Stack { wanted: number, is_edited: false, is_removed: false };
-        self.put(Resource::with_status("shop", stack, StackStatus { rollout, ended }));
+        self.put(Resource::with_status("shop", stack, StackStatus { rollout, ended, has_data_of: None }));
     }
 
     /// Returns the states of the stack and of its services, and the alerts.

@@ -156,6 +156,7 @@ fn stored(wish: &StackWish) -> (Revision, BTreeMap<String, SecretBytes>) {
     let (stack, source) = (wish.name.clone(), wish.source.clone());
     (
         Revision {
+            data_step: Default::default(),
             stack,
             number: 1,
             origin: Origin::Files,

@@ -53,7 +53,7 @@ use crate::proxy::{HostProxy, containers};
 pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
 
 pub(crate) struct EngineExecutor {
-    engine: Engine,
+    pub(crate) engine: Engine,
     net: Net,
     disk: Arc<DiskReport>,
     pub(crate) proxy: Arc<HostProxy>,

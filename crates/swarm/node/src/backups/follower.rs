@@ -10,15 +10,15 @@ use std::time::Duration;
 use skep_agent::backups::{Event, Jobs, Orders, Step};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::backup::{JobState, RunOrder};
+use skep_model::backup::{Job, JobState, RunOrder};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::commands::SharedCommands;
-use super::job::Work;
 use super::process::{Cue, Processes, Reporter};
+use super::work::Work;
 use crate::hostname::Hostname;
 use crate::member::Member;
 
@@ -110,6 +110,13 @@ impl Follower {
             Step::Begin(volume) => self.start(run, volume, order, crate::clock::now()),
             Step::Release { volume, moment } => self.start(run, volume, order, moment),
             Step::Freeze { volumes, max_pause } => {
+                let folder = |volume: &String| match &order?.jobs.get(volume)?.job {
+                    Job::Save { details, .. } => details.folder.as_ref(),
+                    _ => None,
+                };
+                let of_folders =
+                    volumes.iter().filter_map(folder).flat_map(|folder| self.engine.names_of_folder(folder));
+                let volumes = of_folders.chain(volumes.clone()).collect();
                 let thaw = CancellationToken::new();
                 tokio::spawn(freeze(self.engine.clone(), volumes, max_pause, thaw.clone(), self.reporter(&run)));
                 self.freezes.insert(run, thaw.drop_guard());

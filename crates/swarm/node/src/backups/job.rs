@@ -1,60 +1,55 @@
-//! The four kinds of jobs: the checks that each makes on this host, and the actions that it gives to child processes.
+//! Runs a job. Those that write to the target are here: their checks on this host, and their child processes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use skep_agent::backups::Event;
 use skep_agent::spec::LABEL_SERVICE_ID;
 use skep_backup::{Action, Backup, Outcome, Repository, Source};
-use skep_engine::Engine;
-use skep_engine::container::{ContainerRecord, ListOptions, Status};
-use skep_engine::volume::ScratchFolder;
-use skep_model::backup::{BackupCommands, Details, Job, JobOrder, JobResult, Method, Retention, SWARM_STATE_FILE};
+use skep_engine::container::{ContainerRecord, Status};
+use skep_model::ServiceId;
+use skep_model::backup::{
+    BackupCommands, Details, Job, JobResult, Method, Retention, SWARM_STATE, SWARM_STATE_FILE, Snapshot,
+};
 use skep_model::error::sentence;
 use skep_model::volume::Marker;
-use skep_model::{Labels, ServiceId, Timestamp};
 use skep_os::blocking;
 use tokio::sync::mpsc;
 
-use super::commands::SharedCommands;
-use super::process::{CANCELLED, Cue, Input, Processes, UNEXPECTED};
+use super::process::{CANCELLED, Cue, Input, UNEXPECTED};
+use super::restore::RestoreOrder;
+use super::work::{Result, Work};
 use crate::backup::BackupKey;
-use crate::member::Member;
-
-/// An error is for the user. The leader puts the node's name before it.
-type Result<T> = std::result::Result<T, String>;
-
-pub(super) struct Work {
-    pub(super) processes: Processes,
-    /// A job that is being cancelled must not keep a stopped member's files open.
-    pub(super) member: Weak<Member>,
-    pub(super) engine: Engine,
-    pub(super) hostname: String,
-    pub(super) order: JobOrder,
-    pub(super) commands: Arc<SharedCommands>,
-    /// Time of the snapshot, unless the backup is a paused one.
-    pub(super) moment: Timestamp,
-}
 
 impl Work {
     pub(super) async fn run(self, mut cues: mpsc::UnboundedReceiver<Cue>) {
         let result = match &self.order.job {
-            Job::Save { marker, method, details, commands } => {
-                self.between(commands, Box::pin(self.save(marker, method, details, &mut cues))).await
+            Job::Save { marker, method, details, commands, dump_bytes, had_files } => {
+                self.between(commands, Box::pin(self.save(marker, method, details, *dump_bytes, *had_files, &mut cues)))
+                    .await
             }
-            Job::SaveState { details } => self.save_state(details).await,
-            Job::Restore { snapshot, marker, labels, .. } => self.restore(snapshot, marker, labels).await,
-            Job::Upkeep { trial, retention, keep, owner } => self.tidy(trial.as_deref(), *retention, keep, owner).await,
+            Job::SaveState { details } => Box::pin(self.save_state(details)).await,
+            Job::Restore { snapshot, marker, labels, folder, spares_folder, load, .. } => {
+                let order = RestoreOrder {
+                    snapshot,
+                    marker,
+                    labels,
+                    folder: folder.as_deref(),
+                    spares_folder: *spares_folder,
+                    load: load.as_ref(),
+                };
+                Box::pin(self.restore(order)).await
+            }
+            Job::RestorePath { marker, folder, snapshot, path } => {
+                Box::pin(self.restore_path(marker, folder.as_deref(), snapshot, path)).await
+            }
+            Job::RestoreImages(images) => Box::pin(self.restore_images(images)).await,
+            Job::Upkeep { trial, retention, keep, owner } => {
+                Box::pin(self.tidy(trial.as_deref(), *retention, keep, owner)).await
+            }
         };
         self.processes.reporter.send(Event::Ended(self.volume().to_owned(), result));
-    }
-
-    fn volume(&self) -> &str {
-        &self.processes.volume
-    }
-
-    fn repository(&self) -> Repository {
-        Repository { name: self.order.job.repository(self.volume()).to_owned(), password: self.order.password.clone() }
     }
 
     /// Runs `save` between the commands of the volume's writers. A service without a running task runs none.
@@ -88,11 +83,18 @@ impl Work {
         marker: &Marker,
         method: &Method,
         details: &Details,
+        last_bytes: Option<u64>,
+        had_files: bool,
         cues: &mut mpsc::UnboundedReceiver<Cue>,
     ) -> Result<JobResult> {
         let check = || self.check_marker(marker);
         check()?;
-        let folder = self.engine.volumes().inspect(self.volume()).map_err(|error| sentence(&error))?.mountpoint;
+        let folder = match &details.folder {
+            Some(path) => self.folder_to_save(path, had_files).await?,
+            None => self.mountpoint()?,
+        };
+        let is_file = tokio::fs::metadata(&folder).await.is_ok_and(|found| found.is_file());
+        let details = &Details { is_file, ..details.clone() };
         let moment = self.moment;
         match method {
             Method::Paused { .. } => {
@@ -103,10 +105,16 @@ impl Work {
             Method::Live => self.back_up(Source::Live { folder, moment }, details, Input::Nothing).await,
             Method::Hook { service, command, file_name } => {
                 let task = self.task_of(service)?;
-                let input = Input::Hook { engine: &self.engine, container: task.id.as_str(), command };
+                let input = Input::Hook { engine: &self.engine, container: task.id.as_str(), command, last_bytes };
                 self.back_up(Source::Hook { file_name: file_name.clone(), moment }, details, input).await
             }
         }
+    }
+
+    async fn folder_to_save(&self, path: &str, had_files: bool) -> Result<PathBuf> {
+        let folder = self.host_folder(path).await?;
+        let found = blocking(move || (!had_files || folder.has_files()).then(|| folder.path().to_owned())).await;
+        found.ok_or_else(|| format!("the folder {path} has lost all its files; mount its disk, or run `skep backup now {} --accept-smaller`", self.volume()))
     }
 
     async fn save_state(&self, details: &Details) -> Result<JobResult> {
@@ -114,11 +122,13 @@ impl Work {
         let manager = manager.ok_or("cannot back up the swarm's state: this node is no longer a manager")?;
         let key = BackupKey { passphrase: self.order.password.expose().to_owned(), ..BackupKey::default() };
         let sealed = self.processes.cancel.run_until_cancelled(manager.backup(key)).await.ok_or(CANCELLED)?;
+        let view = manager.view();
         drop(manager);
         let parts = sealed.map_err(|error| format!("cannot back up the swarm's state: {}", sentence(&error)))?;
         let parts: Vec<Vec<u8>> = blocking(move || parts.collect()).await;
         let source = Source::Hook { file_name: SWARM_STATE_FILE.to_owned(), moment: self.moment };
-        self.back_up(source, details, Input::Parts(&parts)).await
+        let details = self.with_images(&view, details).await?;
+        self.back_up(source, &details, Input::Parts(&parts)).await
     }
 
     async fn back_up(&self, source: Source, details: &Details, input: Input<'_>) -> Result<JobResult> {
@@ -129,64 +139,35 @@ impl Work {
         }
     }
 
-    async fn restore(&self, snapshot: &str, marker: &Marker, labels: &Labels) -> Result<JobResult> {
-        self.check_only_tasks()?;
-        let scratch = self.scratch_folder().await?;
-        let action =
-            Action::Restore { repository: self.repository(), snapshot: snapshot.to_owned(), folder: scratch.data() };
-        self.processes.perform(action, Input::Nothing).await?;
-        // The leader stops the tasks next, and a restore can take hours.
-        self.check_only_tasks()?;
-
-        // The leader acts on the copy as soon as it is reported, and has it deleted if the run was cancelled meanwhile.
-        let store = self.engine.volumes().clone();
-        let (name, marker, labels) = (self.volume().to_owned(), marker.clone(), labels.clone());
-        let keep = move || store.keep_aside(scratch.path(), &name, &marker, labels, crate::clock::now());
-        blocking(keep).await.map_err(|error| format!("cannot keep the restored files: {}", sentence(&error)))?;
-        Ok(JobResult::Restored)
-    }
-
     async fn tidy(&self, trial: Option<&str>, retention: Retention, keep: &[String], owner: &str) -> Result<JobResult> {
         if let Some(snapshot) = trial {
-            let scratch = self.scratch_folder().await?;
-            let action = Action::Verify {
-                repository: self.repository(),
-                snapshot: snapshot.to_owned(),
-                scratch: Some(scratch.data()),
-            };
-            self.processes.perform(action, Input::Nothing).await?;
+            let tried = self.verify(self.repository(), snapshot).await?;
+            for image in tried.details.images.iter().filter(|_| self.volume() == SWARM_STATE) {
+                self.verify(self.repository_of_images()?, &image.snapshot).await?;
+            }
         }
         let action =
             Action::Forget { repository: self.repository(), retention, owner: owner.to_owned(), keep: keep.to_vec() };
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
         match self.processes.perform(action, Input::Nothing).await? {
+            Outcome::AppendOnly => Ok(JobResult::Tidied { kept: 0, removed: 0, is_append_only: true }),
             Outcome::Forgotten { removed, kept } => {
-                Ok(JobResult::Tidied { kept: count(kept.len()), removed: count(removed.len()) })
+                if self.volume() == SWARM_STATE && !removed.is_empty() {
+                    self.forget_images(&kept, owner).await?;
+                }
+                Ok(JobResult::Tidied { kept: count(kept.len()), removed: count(removed.len()), is_append_only: false })
             }
             _ => Err(UNEXPECTED.to_owned()),
         }
     }
 
-    async fn scratch_folder(&self) -> Result<ScratchFolder> {
-        let store = self.engine.volumes().clone();
-        blocking(move || store.scratch_folder()).await.map_err(|error| sentence(&error))
-    }
-
-    /// Keeps an empty or outdated copy from becoming the newest snapshot.
-    fn check_marker(&self, marker: &Marker) -> Result<()> {
-        let name = self.volume();
-        if self.engine.volumes().marker(name).as_ref() == Some(marker) {
-            return Ok(());
+    async fn verify(&self, repository: Repository, snapshot: &str) -> Result<Snapshot> {
+        let scratch = self.scratch_folder().await?;
+        let action = Action::Verify { repository, snapshot: snapshot.to_owned(), scratch: Some(scratch.data()) };
+        match self.processes.perform(action, Input::Nothing).await? {
+            Outcome::Verified { snapshot, .. } => Ok(snapshot),
+            _ => Err(UNEXPECTED.to_owned()),
         }
-        Err(format!(
-            "the node lacks the current data of the volume {name}; `skep volume inspect {name}` shows its copies"
-        ))
-    }
-
-    /// Returns the containers that have the volume mounted, the newest first.
-    fn users(&self) -> impl Iterator<Item = Arc<ContainerRecord>> {
-        let running = self.engine.list(ListOptions { all: false }).into_iter();
-        running.filter(|record| record.mounts.iter().any(|mount| mount.kind == "volume" && mount.name == self.volume()))
     }
 
     fn task_of(&self, service: &ServiceId) -> Result<Arc<ContainerRecord>> {
@@ -196,6 +177,7 @@ impl Work {
         };
         let running = self
             .users()
+            .into_iter()
             .filter(|record| record.task.is_some() && is_of_service(record) && record.state.status == Status::Running);
         // In a pod the main container goes first, if it has the volume.
         running.min_by_key(|record| *record.main_id() != record.id).ok_or_else(|| {
@@ -204,17 +186,5 @@ impl Work {
                 self.volume()
             )
         })
-    }
-
-    /// The leader stops only tasks. Another container would go on using the files that the restore replaces.
-    fn check_only_tasks(&self) -> Result<()> {
-        match self.users().find(|record| record.task.is_none()) {
-            None => Ok(()),
-            Some(container) => Err(format!(
-                "the container {} uses the volume {} and is no task of a service; stop it, and restore again",
-                container.name,
-                self.volume()
-            )),
-        }
     }
 }

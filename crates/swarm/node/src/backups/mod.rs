@@ -10,10 +10,14 @@
 //! Read first: `follower`, then `job`. `queries` reads a target for a user, outside any run.
 
 mod commands;
+mod dump;
 mod follower;
+mod images;
 mod job;
 mod process;
 mod queries;
+mod restore;
+mod work;
 
 use std::sync::Arc;
 

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use skep_agent::backups::Event;
 use skep_backup::{Action, Child, ErrorKind, Event as ChildEvent, HookInput, Job, Outcome, Phase, Progress, Signal};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::backup::{JobProgress, Target};
+use skep_model::backup::{DumpMeter, JobProgress, Target};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -58,6 +59,13 @@ pub(super) enum Input<'a> {
         engine: &'a Engine,
         container: &'a str,
         command: &'a str,
+        /// Size of the last good dump.
+        last_bytes: Option<u64>,
+    },
+    /// An image's archive, as `docker save` writes it.
+    Image {
+        engine: &'a Engine,
+        id: &'a str,
     },
     Parts(&'a [Vec<u8>]),
 }
@@ -110,10 +118,16 @@ impl Processes {
                     drop(turn);
                     self.pause(&mut child, cues, *check).await.map_err(Failure::into_final)
                 }
-                Input::Hook { engine, container, command } => {
+                Input::Image { engine, id } => {
+                    let feed = feed_image(child.hook_input(), engine, id);
+                    self.fed(&mut child, feed).await
+                }
+                Input::Hook { engine, container, command, last_bytes } => {
                     // The command is not run for a target that cannot take its output.
                     self.opened(&mut child).await?;
-                    let feed = feed_hook(child.hook_input(), engine, container, command);
+                    let feed = feed_hook(child.hook_input(), engine, container, command, |meter| {
+                        meter.check(&self.volume, *last_bytes)
+                    });
                     self.fed(&mut child, feed).await.map_err(Failure::into_final)
                 }
                 Input::Parts(parts) => {
@@ -123,7 +137,7 @@ impl Processes {
             }
         };
         let result = self.cancel.run_until_cancelled(talk).await.unwrap_or_else(|| Err(cancelled()));
-        if let Err(Failure::Final(reason)) = &result {
+        if let (Err(Failure::Final(reason)), Input::Signals { .. } | Input::Hook { .. }) = (&result, &input) {
             // The run's other jobs may be frozen, and must not wait until this process has tidied up.
             self.reporter.send(Event::Ended(self.volume.clone(), Err(reason.clone())));
         }
@@ -197,8 +211,11 @@ impl Processes {
     async fn next(&self, child: &mut Child) -> ChildEvent {
         loop {
             match child.next().await {
-                ChildEvent::Progress(Progress { files, bytes, total_bytes, .. }) => {
-                    self.reporter.send(Event::Progress(self.volume.clone(), JobProgress { files, bytes, total_bytes }));
+                ChildEvent::Progress(Progress { files, bytes, total_bytes, awaits_target, .. }) => {
+                    self.reporter.send(Event::Progress(
+                        self.volume.clone(),
+                        JobProgress { files, bytes, total_bytes, awaits_target },
+                    ));
                 }
                 other => return other,
             }
@@ -223,11 +240,31 @@ impl Failure {
 }
 
 /// Runs the hook into the process. If that takes no more input, it has ended, and its last event has the reason.
-async fn feed_hook(input: HookInput, engine: &Engine, container: &str, command: &str) -> Result<(), String> {
+async fn feed_hook(
+    input: HookInput,
+    engine: &Engine,
+    container: &str,
+    command: &str,
+    check: impl FnOnce(DumpMeter) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut meter = DumpMeter::default();
     let started = engine.start_hook(container, command).await;
     let mut hook = started.map_err(|error| format!("cannot start the hook: {}", sentence(&error)))?;
     while let Some(chunk) = hook.next_chunk().await.map_err(|error| sentence(&error))? {
+        meter.add(&chunk);
         if !input.write(&chunk).await {
+            return Ok(());
+        }
+    }
+    check(meter)?;
+    input.end(0).await;
+    Ok(())
+}
+
+async fn feed_image(input: HookInput, engine: &Engine, id: &str) -> Result<(), String> {
+    let mut archive = engine.images().save(&[id.to_owned()]).await.map_err(|error| error.sentence())?;
+    while let Some(part) = archive.next().await {
+        if !input.write(&part.map_err(|error| format!("cannot read the image: {error}"))?).await {
             return Ok(());
         }
     }

@@ -1,6 +1,7 @@
-//! Short jobs for a user who waits: tries a target, lists its snapshots, and fetches the swarm's state from it.
+//! Short jobs for a user who waits: tries a target, lists its snapshots and files, and fetches a file from it.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use skep_cluster::{NodeError, Result};
 use skep_engine::Engine;
 use skep_model::backup::{RecoveryKey, SWARM_STATE, SWARM_STATE_FILE, Snapshot, Target};
 use skep_model::error::sentence;
+use skep_model::overview::SnapshotFile;
 use skep_os::blocking;
+use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -56,31 +59,53 @@ impl Queries {
         Ok(found.into_iter().map(|(name, result)| listing(name, result)).collect())
     }
 
-    pub(crate) async fn fetch_state(
+    pub(crate) async fn browse(
         &self,
         target: Target,
-        key: RecoveryKey,
-        snapshot: Option<String>,
-    ) -> Result<(Vec<u8>, BackupKey)> {
-        let repository = Repository::new(&key, SWARM_STATE);
-        let passphrase = repository.password.expose().to_owned();
-        let snapshot = match snapshot {
-            Some(id) => id,
-            None => self.snapshots_of_state(target.clone(), key).await?.pop().map(|newest| newest.id).ok_or_else(|| {
-                NodeError::BadRequest(format!(
-                    "{target} has no snapshot of a swarm's state; create a swarm, set this target with its recovery \
-                     key, and restore the volumes"
-                ))
-            })?,
-        };
+        repository: Repository,
+        snapshot: String,
+        path: String,
+    ) -> Result<Vec<SnapshotFile>> {
+        match self.ask(target, Action::Browse { repository, snapshot, path }, QUERY_TIME).await.map_err(node_error)? {
+            Outcome::Entries(entries) => Ok(entries),
+            _ => Err(NodeError::Internal(UNEXPECTED.to_owned())),
+        }
+    }
+
+    /// Returns a regular file of a snapshot. It has no name on this host any more.
+    pub(crate) async fn fetch(
+        &self,
+        target: Target,
+        repository: Repository,
+        snapshot: String,
+        path: &str,
+    ) -> Result<File> {
         let store = self.engine.volumes().clone();
         let scratch = blocking(move || store.scratch_folder()).await;
         let scratch = scratch.map_err(|error| NodeError::Internal(sentence(&error)))?;
-        self.ask(target, Action::Restore { repository, snapshot, folder: scratch.data() }, FETCH_TIME)
-            .await
-            .map_err(node_error)?;
-        let file = blocking(move || read_state(&scratch.data().join(SWARM_STATE_FILE))).await?;
-        Ok((file, BackupKey { passphrase, ..BackupKey::default() }))
+        let action = Action::Extract { repository, snapshot, path: path.to_owned(), folder: scratch.data() };
+        self.ask(target, action, FETCH_TIME).await.map_err(node_error)?;
+        // A link could lead anywhere, since the snapshot may be anybody's.
+        let file = scratch.data().canonicalize().map_err(NodeError::file("find", scratch.path()))?.join(path);
+        if !file.is_file() || !file.canonicalize().is_ok_and(|real| real == file) {
+            return Err(NodeError::BadRequest(format!("{path} is no regular file in the snapshot")));
+        }
+        File::open(&file).map_err(NodeError::file("read", &file))
+    }
+
+    pub(crate) async fn fetch_state(
+        &self,
+        target: Target,
+        key: &RecoveryKey,
+        snapshot: &Snapshot,
+    ) -> Result<(Vec<u8>, BackupKey)> {
+        let repository = Repository::new(key, SWARM_STATE);
+        let passphrase = repository.password.expose().to_owned();
+        let file = self.fetch(target, repository, snapshot.id.clone(), SWARM_STATE_FILE).await?;
+        let mut state = Vec::new();
+        let read = tokio::fs::File::from(file).take(MAX_STATE_BYTES).read_to_end(&mut state).await;
+        read.map_err(NodeError::file("read", Path::new(SWARM_STATE_FILE)))?;
+        Ok((state, BackupKey { passphrase, ..BackupKey::default() }))
     }
 
     async fn snapshots_of_state(&self, target: Target, key: RecoveryKey) -> Result<Vec<Snapshot>> {
@@ -90,7 +115,7 @@ impl Queries {
     }
 
     async fn repositories(&self, target: Target, key: RecoveryKey, names: Vec<String>) -> Result<Repositories> {
-        match self.ask(target, Action::Catalog { key, names }, QUERY_TIME).await.map_err(node_error)? {
+        match self.ask(target, Action::Catalog { key, names }, FETCH_TIME).await.map_err(node_error)? {
             Outcome::Catalog { repositories } => Ok(repositories),
             _ => Err(NodeError::Internal(UNEXPECTED.to_owned())),
         }
@@ -129,14 +154,4 @@ fn node_error(error: skep_backup::Error) -> NodeError {
         ErrorKind::Internal | ErrorKind::Destination => NodeError::Internal(error.message),
         _ => NodeError::BadRequest(error.message),
     }
-}
-
-/// Reads only a regular file, since the snapshot may be anybody's.
-fn read_state(path: &Path) -> Result<Vec<u8>> {
-    if !std::fs::symlink_metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_STATE_BYTES) {
-        return Err(NodeError::BadRequest(format!(
-            "cannot restore: the snapshot has no file {SWARM_STATE_FILE} of at most 1 GiB; choose one that skep made"
-        )));
-    }
-    std::fs::read(path).map_err(NodeError::file("read", path))
 }

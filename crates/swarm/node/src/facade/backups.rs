@@ -1,13 +1,34 @@
 //! Reads a backup target on behalf of a user. Each call runs a child process, and has a time limit.
 
-use skep_access::{Listing, TargetContent};
+use skep_access::{Listing, StateChoice, TargetContent};
+use skep_backup::Repository;
 use skep_cluster::{NodeError, Result};
-use skep_model::backup::{BackupTarget, RecoveryKey, Target};
-use skep_model::resource::ONLY;
+use skep_control::recovery::Source;
+use skep_model::NodeId;
+use skep_model::backup::{BackupTarget, RecoveryKey, SWARM_STATE, Target, TargetSlot};
+use skep_model::overview::SnapshotFile;
 
 use super::Node;
-use crate::backup::BackupKey;
 use crate::boxed;
+use crate::config::RestoreRequest;
+
+/// An entry of a snapshot in one of the swarm's targets.
+pub struct SnapshotPath {
+    pub slot: TargetSlot,
+    pub volume: String,
+    pub snapshot: String,
+    pub path: String,
+}
+
+/// A swarm's state in a target. `snapshot` and `swarm` are beginnings, or empty.
+pub struct StateInTarget {
+    pub target: Target,
+    pub key: RecoveryKey,
+    pub snapshot: String,
+    pub swarm: String,
+    /// True if the old hosts are lost, and this one takes their place and their data.
+    pub with_data: bool,
+}
 
 impl Node {
     /// Proves that this host can write to the target, and prepares an empty one for backups with this key.
@@ -16,24 +37,67 @@ impl Node {
         self.inner.host().backups.queries.probe(target, &key).await
     }
 
-    /// Lists the snapshots of these volumes in the swarm's target, or all that it has if `names` is empty.
+    fn backup_target(&self, slot: TargetSlot) -> Result<BackupTarget> {
+        let stored = self.view()?.backup_target(slot).map(|stored| stored.spec.clone());
+        stored.ok_or_else(|| {
+            NodeError::BadRequest(
+                "this swarm has no such backup target; set one with `skep backup target set`".to_owned(),
+            )
+        })
+    }
+
+    /// Lists the snapshots of these volumes in a target of the swarm, or all that it has if `names` is empty.
     #[boxed]
-    pub async fn backup_catalog(&self, names: Vec<String>) -> Result<Vec<Listing>> {
-        let stored = self.view()?.get::<BackupTarget>(ONLY).map(|stored| stored.spec.clone());
-        let BackupTarget { target, key, .. } = stored.ok_or_else(|| {
-            NodeError::BadRequest("this swarm has no backup target; set one with `skep backup-target set`".to_owned())
-        })?;
+    pub async fn backup_catalog(&self, slot: TargetSlot, names: Vec<String>) -> Result<Vec<Listing>> {
+        let BackupTarget { target, key, .. } = self.backup_target(slot)?;
         self.inner.host().backups.queries.catalog(target, key, names).await
     }
 
-    /// Returns the file and the key for [`Self::swarm_restore`], from this snapshot of a swarm's state or the newest.
     #[boxed]
-    pub async fn fetch_swarm_state(
+    pub async fn backup_files(&self, at: &SnapshotPath) -> Result<Vec<SnapshotFile>> {
+        let BackupTarget { target, key, .. } = self.backup_target(at.slot)?;
+        self.inner
+            .host()
+            .backups
+            .queries
+            .browse(target, Repository::new(&key, &at.volume), at.snapshot.clone(), at.path.clone())
+            .await
+    }
+
+    #[boxed]
+    pub async fn backup_file(&self, at: &SnapshotPath) -> Result<std::fs::File> {
+        let BackupTarget { target, key, .. } = self.backup_target(at.slot)?;
+        self.inner
+            .host()
+            .backups
+            .queries
+            .fetch(target, Repository::new(&key, &at.volume), at.snapshot.clone(), &at.path)
+            .await
+    }
+
+    /// Restores the swarm whose state is in a target. Returns this node's id and the plan.
+    #[boxed]
+    pub async fn restore_from_target(
         &self,
-        target: Target,
-        key: RecoveryKey,
-        snapshot: Option<String>,
-    ) -> Result<(Vec<u8>, BackupKey)> {
-        self.inner.host().backups.queries.fetch_state(target, key, snapshot).await
+        request: RestoreRequest,
+        from: StateInTarget,
+    ) -> Result<(NodeId, Vec<String>)> {
+        let StateInTarget { target, key, snapshot, swarm, with_data } = from;
+        self.inner.may_restore(&request)?;
+        let queries = &self.inner.host().backups.queries;
+        let refuse = |reason: String| NodeError::BadRequest(format!("cannot restore from {target}: {reason}"));
+        let states =
+            queries.catalog(target.clone(), key.clone(), vec![SWARM_STATE.to_owned()]).await?.pop().unwrap_or_default();
+        if let Some(problem) = states.problem {
+            return Err(NodeError::BadRequest(problem));
+        }
+        let StateChoice { snapshot: state, until, notes } =
+            StateChoice::of(&states, &snapshot, &swarm, crate::clock::now()).map_err(refuse)?;
+        let (file, seal) = queries.fetch_state(target.clone(), &key, &state).await?;
+        let listings =
+            if with_data { Some(queries.catalog(target.clone(), key.clone(), Vec::new()).await?) } else { None };
+        let source = Source { target, key, state, until, listings };
+        let (node_id, plan) = self.inner.restore(RestoreRequest { key: seal, ..request }, file, Some(source)).await?;
+        Ok((node_id, [plan, notes].concat()))
     }
 }

@@ -170,8 +170,8 @@ impl Node {
             Errand::ProbeTarget { target, key } => {
                 facts.target_content = Some(self.probe_backup_target(*target, key).await?);
             }
-            Errand::ListSnapshots(names) => {
-                let listings = self.backup_catalog(names).await?;
+            Errand::ListSnapshots(slot, names) => {
+                let listings = self.backup_catalog(slot, names).await?;
                 facts.listings.get_or_insert_default().extend(listings);
             }
         }

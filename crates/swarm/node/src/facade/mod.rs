@@ -39,6 +39,7 @@ use skep_net::Net;
 use skep_os::locked;
 use skep_store::View;
 
+pub use self::backups::{SnapshotPath, StateInTarget};
 pub use images::registry_auth;
 pub use info::Managers;
 pub use logs::LogStream;

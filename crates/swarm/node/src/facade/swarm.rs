@@ -42,7 +42,7 @@ impl Node {
     /// Makes this host the only manager of the swarm in a backup. If that is refused, nothing changes.
     #[boxed]
     pub async fn swarm_restore(&self, request: RestoreRequest, file: Vec<u8>) -> Result<NodeId> {
-        self.inner.restore(request, file).await
+        Ok(self.inner.restore(request, file, None).await?.0)
     }
 
     /// Returns `SWMKEY-1-…`, or an empty string while managers are not locked.

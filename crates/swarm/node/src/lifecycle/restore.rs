@@ -11,6 +11,7 @@ use std::sync::Arc;
 use skep_cluster::ca::{CertificateFiles, NodeKey, Signer, parse_unlock_key};
 use skep_cluster::message::RemoteManager;
 use skep_cluster::{NodeError, Result};
+use skep_control::recovery::{Prepared, Restorer, Source, prepare};
 use skep_model::NodeId;
 use skep_model::error::RpcCode;
 use skep_model::node::Role;
@@ -32,10 +33,20 @@ impl Inner {
         self.beside("replaced")
     }
 
-    pub(crate) async fn restore(self: &Arc<Self>, request: RestoreRequest, file: Vec<u8>) -> Result<NodeId> {
+    pub(crate) fn may_restore(&self, request: &RestoreRequest) -> Result<()> {
+        if request.is_dry_run { Ok(()) } else { self.may_be_replaced(&self.get(), request.force) }
+    }
+
+    /// Returns this node's id and the plan.
+    pub(crate) async fn restore(
+        self: &Arc<Self>,
+        request: RestoreRequest,
+        file: Vec<u8>,
+        source: Option<Source>,
+    ) -> Result<(NodeId, Vec<String>)> {
         let _guard = self.transition.lock().await;
         let before = self.get();
-        self.may_be_replaced(&before, request.force)?;
+        self.may_restore(&request)?;
         let listen = address::listen(&request.listen_addr)?;
         let advertise = address::advertise(&request.advertise_addr, self.config.default_advertise.as_deref(), listen)?;
         let key = request.key.clone();
@@ -43,7 +54,27 @@ impl Inner {
         let view = opened.await.map_err(|error| NodeError::Internal(error.to_string()))??;
         // A manager that restores its own swarm keeps its node id, so that its tasks stay as well.
         let own = self.files().0.load().ok().flatten().map(|state| state.node_id);
-        let node_id = own.filter(|id| view.node(id).is_some()).unwrap_or_else(|| NodeId::from_bits(rand::random()));
+        let own = own.filter(|id| view.node(id).is_some());
+        if own.is_some() && !request.is_dry_run && source.as_ref().is_some_and(|source| source.listings.is_some()) {
+            return Err(NodeError::BadRequest(
+                "this host is a member of the swarm in the backup, and a recovery would end that swarm: use an empty \
+                 host, or `skep backup restore` for its data"
+                    .to_owned(),
+            ));
+        }
+        let node_id = own.filter(|_| !request.is_dry_run).unwrap_or_else(|| NodeId::from_bits(rand::random()));
+        let restorer = Restorer {
+            node: node_id.clone(),
+            hostname: self.config.hostname.get(),
+            address: advertise.ip(),
+            is_production: request.is_production,
+            source,
+            now: crate::clock::now(),
+        };
+        let Prepared { view, plan } = prepare(&view, &restorer, &mut rand::random::<u128>).map_err(NodeError::Store)?;
+        if request.is_dry_run {
+            return Ok((node_id, plan));
+        }
         let raft_id = new_raft_id();
         let state = SavedState {
             node_id: node_id.clone(),
@@ -76,7 +107,7 @@ impl Inner {
             Membership::Outside | Membership::Joining | Membership::Inside(_) | Membership::Locked(_) => None,
         });
         self.settle_restore().await;
-        let Some(error) = failed else { return Ok(node_id) };
+        let Some(error) = failed else { return Ok((node_id, plan)) };
         // Without a replaced state, there was nothing to put back.
         if matches!(self.get(), Membership::Broken(_)) {
             return Err(self.undo(error));

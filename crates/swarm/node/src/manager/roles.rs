@@ -206,6 +206,7 @@ impl Roster {
 
 pub(super) const LOOP: LoopSpec = LoopSpec {
     name: "managers",
+    is_outward: false,
     debounce: Duration::ZERO,
     is_concerned: |event| membership::changes_roles(std::slice::from_ref(event)),
 };

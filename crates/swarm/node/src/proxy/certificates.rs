@@ -60,8 +60,12 @@ enum Done {
     Inquiries(Vec<(Inquiry, Suggestion)>),
 }
 
-pub(crate) const LOOP: LoopSpec =
-    LoopSpec { name: "certificates", debounce: Duration::from_millis(20), is_concerned: Keeper::cares_about };
+pub(crate) const LOOP: LoopSpec = LoopSpec {
+    name: "certificates",
+    is_outward: false,
+    debounce: Duration::from_millis(20),
+    is_concerned: Keeper::cares_about,
+};
 
 /// See [`skep_control::certificates::Describe`].
 pub(crate) fn describe(bundle: &str) -> Option<Validity> {

@@ -52,6 +52,19 @@ pub(super) async fn offers(member: &Member, view: &View, name: &Reference) -> Ve
     join_all(offers).await
 }
 
+/// Returns the id of the image that a service's name for it means, if a node has it and no registry is known to.
+pub(crate) async fn only_on_nodes(
+    member: &Member,
+    view: &View,
+    name: &Reference,
+) -> Result<Option<ImageId>, ImageError> {
+    let offers = offers(member, view, name).await;
+    match choose(name, offers.iter(), Registry::LacksName) {
+        Some(image) => Ok(Some(image.id)),
+        None => require_all(name, &offers).map(|()| None),
+    }
+}
+
 /// Fails if a node was too slow. It may have the image, or a newer one, so the other answers decide nothing.
 pub(super) fn require_all(name: &Reference, offers: &[Offer]) -> Result<(), ImageError> {
     let Some(slow) = offers.iter().find(|offer| offer.silence == Some(NoAnswer::Slow)) else { return Ok(()) };

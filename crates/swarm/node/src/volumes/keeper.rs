@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_agent::volumes::settled_removals;
+use skep_engine::Engine;
 use skep_engine::volume::{VolumeError, VolumeStore};
 use skep_model::error::sentence;
 use skep_model::volume::HostVolumes;
@@ -31,6 +32,7 @@ const RETRY: Duration = Duration::from_secs(5);
 pub(super) struct Keeper {
     member: Arc<Member>,
     store: VolumeStore,
+    engine: Engine,
     /// `None` until a leader has sent assignments.
     orders: Option<Orders>,
     /// The last survey. `None` until one has succeeded: a failed look must not be reported as an empty disk.
@@ -56,6 +58,7 @@ async fn sleep_until(at: Option<Instant>) {
 impl Keeper {
     pub(super) fn new(member: Arc<Member>, store: VolumeStore, executor: Arc<EngineExecutor>) -> Self {
         Self {
+            engine: executor.engine.clone(),
             arrivals: Arrivals::new(member.clone(), store.clone(), executor.clone()),
             standbys: Standbys::new(member.clone(), store.clone()),
             images: Images::new(executor),
@@ -129,9 +132,11 @@ impl Keeper {
         self.look_again_at = rest.map(|rest| Instant::now() + rest);
         let Some(orders) = self.orders.clone() else { return Ok(false) };
         let (store, mut steps) = (self.store.clone(), std::mem::take(&mut self.steps));
+        let engine = self.engine.clone();
+        let writer_of = move |folder: &str| Some(engine.writers_of_folder(folder).first()?.name.clone());
         let ready_to_end = self.standbys.ready_to_end();
         let (steps, has_acted, forgotten) = blocking(move || {
-            let has_acted = steps.pass(&store, &orders, &disk, &ready_to_end);
+            let has_acted = steps.pass(&store, &writer_of, &orders, &disk, &ready_to_end);
             let forgotten = settled_removals(&orders, &disk).iter().try_for_each(|marker| store.forget_removal(marker));
             (steps, has_acted, forgotten)
         })

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use skep_agent::volumes::{Step, is_first_use, is_replaced, next_step};
-use skep_engine::volume::{VolumeError, VolumeStore};
+use skep_engine::volume::{HostFolder, VolumeError, VolumeStore};
 use skep_model::error::sentence;
-use skep_model::volume::{HostVolumes, VolumeOrder};
+use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::volume::{Duty, HostVolumes, Origin, VolumeOrder};
 
 use super::orders::Orders;
 
@@ -17,6 +18,9 @@ const LONGEST_RETRY: Duration = Duration::from_secs(10);
 /// Time for which a volume that is to be replaced may stay in use before that is reported. Its tasks are being stopped,
 /// and the default grace period is 10 s.
 const STOP_TIME: Duration = Duration::from_secs(15);
+
+/// Returns the name of a container that writes to a folder of the host.
+type WriterOf<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The last step of a volume. If it is needed again it has failed, or something has undone it.
 struct Attempt {
@@ -40,6 +44,7 @@ impl Steps {
     pub(super) fn pass(
         &mut self,
         store: &VolumeStore,
+        writer_of: WriterOf<'_>,
         orders: &Orders,
         disk: &HostVolumes,
         ready_to_end: &BTreeSet<String>,
@@ -61,7 +66,8 @@ impl Steps {
             if is_early && waited_since.is_none() {
                 continue;
             }
-            let outcome = take(store, name, &orders[name], &step);
+            let outcome = follow_folder(store, writer_of, name, &orders[name], &step)
+                .and_then(|()| take(store, name, &orders[name], &step));
             let waits = step == Step::SetAside && matches!(outcome, Err(VolumeError::Conflict(_)));
             if waits && is_early {
                 continue;
@@ -93,6 +99,33 @@ impl Steps {
     }
 }
 
+/// Takes the step with the files of the host's folder that the volume stands for. Anybody may label a volume, so the
+/// folder changes only if a restore has left a copy beside it.
+fn follow_folder(
+    store: &VolumeStore,
+    writer_of: WriterOf<'_>,
+    name: &str,
+    order: &VolumeOrder,
+    step: &Step,
+) -> Result<(), VolumeError> {
+    let Duty::Keep { labels, origin, .. } = &order.duty else { return Ok(()) };
+    let ((Some(path), Step::BringBack { key, .. } | Step::Discard { key }, _)
+    | (Some(path), Step::SetAside, Some(Origin::SetAside(key)))) = (labels.get(FOLDER_LABEL), step, origin)
+    else {
+        return Ok(());
+    };
+    let folder = HostFolder::at(path)?;
+    match step {
+        _ if !folder.has_copy(key) => Ok(()),
+        Step::Discard { .. } => folder.discard(key),
+        _ if let Some(writer) = writer_of(path) => {
+            Err(VolumeError::Conflict(format!("the container {writer} still writes to {path}")))
+        }
+        Step::SetAside => store.marker(name).map_or(Ok(()), |marker| folder.set_aside(&marker.key())),
+        _ => folder.bring_back(key),
+    }
+}
+
 fn take(store: &VolumeStore, name: &str, order: &VolumeOrder, step: &Step) -> Result<(), VolumeError> {
     match step {
         Step::Create(labels) if is_first_use(order) => store.succeed_or_create(name, labels.clone()),
@@ -121,7 +154,7 @@ mod tests {
 
     fn settle(steps: &mut Steps, store: &VolumeStore, orders: &Orders, ready_to_end: &[&str]) {
         let ready_to_end = ready_to_end.iter().map(|name| (*name).to_owned()).collect();
-        while steps.pass(store, orders, &store.survey(&[].into()).unwrap(), &ready_to_end) {}
+        while steps.pass(store, &|_| None, orders, &store.survey(&[].into()).unwrap(), &ready_to_end) {}
     }
 
     #[tokio::test]

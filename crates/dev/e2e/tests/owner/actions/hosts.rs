@@ -30,7 +30,7 @@ pub(super) fn copy_folder(owner: &mut Owner, kind: Kind, choice: usize) -> Verdi
     [drain, super::services::constrain, super::services::scale, rejoin][choice % 4](owner, kind, choice)
 }
 
-fn lab(owner: &Owner, verb: &str, host: usize) -> Verdict {
+pub(super) fn lab(owner: &Owner, verb: &str, host: usize) -> Verdict {
     owner.world.run(&format!("skep lab {verb} --name $LAB node{host}")).map(drop)
 }
 

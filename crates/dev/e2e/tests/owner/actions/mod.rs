@@ -3,6 +3,7 @@
 //! An action begins and ends with a project that is deployed as its files say. It takes back a change that skep
 //! refuses, or follows the advice. So any step can be left out of a story, which shrinking relies on.
 
+mod backups;
 mod compose;
 mod files;
 mod hosts;
@@ -73,6 +74,9 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("rejoin", 1, always, hosts::rejoin),
     live("clone-host", 1, is_volume, hosts::clone),
     live("copy-folder", 8, |_, kind| kind == Kind::Hostdir, hosts::copy_folder),
+    live("protect", 6, has_home, backups::protect),
+    live("restore", 3, has_home, backups::restore),
+    live("rehearse", 2, has_home, backups::rehearse),
 ];
 
 const fn before(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {
@@ -102,6 +106,11 @@ fn is_project_folder(_: Face, kind: Kind) -> bool {
 /// Whether tasks write the data to a volume.
 fn is_volume(_: Face, kind: Kind) -> bool {
     !matches!(kind, Kind::Hostdir | Kind::Media)
+}
+
+/// The folder of a Docker service has none without a label.
+fn has_home(face: Face, kind: Kind) -> bool {
+    is_volume(face, kind) || (kind == Kind::Hostdir && face != Face::Docker)
 }
 
 fn is_whole_volume(face: Face, kind: Kind) -> bool {

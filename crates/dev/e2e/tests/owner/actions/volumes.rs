@@ -108,6 +108,9 @@ pub(super) fn copy(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     }
     owner.remove_services()?;
     owner.world.run(&format!("skep volume rename {volume} {spare}"))?;
+    if owner.protected.remove(&volume) {
+        owner.protected.insert(spare.clone());
+    }
     owner.world.run(&format!("skep volume copy {spare} {volume}"))?;
     owner.deploy()
 }

@@ -104,6 +104,9 @@ impl World {
     ) -> Result<JobResult, String> {
         let clock = self.hosts[host.0].clock(self.now);
         match &child.order.job {
+            Job::RestorePath { .. } | Job::RestoreImages(_) => {
+                unreachable!("simulated hosts have no files or images to restore")
+            }
             Job::Save { method: Method::Hook { service, .. }, .. }
                 if !self.writers(host, name).any(|writer| writer.service == *service) =>
             {
@@ -157,7 +160,7 @@ impl World {
             Job::Save { method: Method::Hook { .. }, details, .. } | Job::SaveState { details } => {
                 (Consistency::Hook, details)
             }
-            Job::Restore { .. } | Job::Upkeep { .. } => return Err("this job saves nothing".to_owned()),
+            _ => return Err("this job saves nothing".to_owned()),
         };
         let snapshot = Snapshot {
             id: snapshot_id(self.volumes.next_serial()),

@@ -19,7 +19,7 @@ impl World {
             self.volumes.stages.insert(run.name.to_owned(), stage);
             let (detail, kind) = match run.spec.work {
                 Work::Backup(_) => (Detail::Story, "backup"),
-                Work::Restore { .. } => (Detail::Story, "restore"),
+                Work::Restore { .. } | Work::RestorePath { .. } | Work::RestoreImages(_) => (Detail::Story, "restore"),
                 Work::Upkeep(_) => (Detail::Step, "upkeep"),
             };
             let subject = format!("the {kind} of {}", Vec::from_iter(run.spec.work.volumes()).join(", "));

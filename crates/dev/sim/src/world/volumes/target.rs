@@ -80,5 +80,5 @@ pub(super) fn tidy(
     let snapshots: Vec<Snapshot> = repository.iter().map(|saved| saved.snapshot.clone()).collect();
     let expired = retention.expired(&snapshots, owner, keep, now);
     repository.retain(|saved| !expired.contains(&&saved.snapshot));
-    JobResult::Tidied { kept: repository.len() as u32, removed: expired.len() as u32 }
+    JobResult::Tidied { kept: repository.len() as u32, removed: expired.len() as u32, is_append_only: false }
 }

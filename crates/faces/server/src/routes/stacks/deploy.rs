@@ -33,6 +33,7 @@ const MAX_MONITOR: Duration = Duration::from_hours(24);
 const BASE: &str = "A revision's number. The files and variables that the bundle lacks come from it.";
 const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
 const WRITERS: &str = "With `1`, a failure also rolls back a service whose new image has run on its volumes.";
+const WITH_DATA: &str = "With `1`, the protected volumes return to the data of that revision. It needs an admin.";
 const LEAVE: &str = "A volume or a folder of a host whose data may go out of use. It may be repeated.";
 pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
 
@@ -68,12 +69,14 @@ pub(super) fn routes() -> Vec<Route> {
             .manual(
                 doc("Returns what a rollback would do.")
                     .query("to", TO)
+                    .query("with-data", WITH_DATA)
                     .query("leave-data", LEAVE)
                     .returns::<StackPlan>(),
             ),
         post("/skep/stacks/{name}/rollback", Need::Stack, roll_back).body(FORM_BYTES).manual(
             doc("Makes a revision with the content of an earlier one.")
                 .query("to", TO)
+                .query("with-data", WITH_DATA)
                 .query("rollback-writers", WRITERS)
                 .query("leave-data", LEAVE)
                 .query("basis", BASIS)
@@ -87,6 +90,7 @@ pub(super) fn with_options(manual: Manual) -> Manual {
     manual
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
+        .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
         .query("rollback-writers", WRITERS)
         .query("replace-files", "A path of the project that may replace what tasks wrote. It may be repeated.")
         .query("leave-data", LEAVE)
@@ -118,7 +122,12 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
 }
 
 fn consent(query: &Params) -> Consent {
-    Consent { replace_files: query.all("replace-files").to_vec(), leave_data: query.all("leave-data").to_vec() }
+    Consent {
+        replace_files: query.all("replace-files").to_vec(),
+        leave_data: query.all("leave-data").to_vec(),
+        no_backup: query.flag("no-backup"),
+        with_data: query.flag("with-data"),
+    }
 }
 
 /// The path names the stack, whatever the bundle or its files say: the role was checked for that name.

@@ -16,14 +16,23 @@ const MOUNT_POINT_FIELD: usize = 4;
 
 /// Fails if anything is mounted on `folder` or below it.
 pub(super) fn check_has_no_mount(folder: &Path) -> Result<()> {
+    refuse_mount(mounts_in(folder)?.first())
+}
+
+/// Returns the mount points on `folder` and below it.
+pub(super) fn mounts_in(folder: &Path) -> Result<Vec<PathBuf>> {
     let folder = match fs::canonicalize(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found.map_err(VolumeError::io("find", folder))?,
     };
     let table = fs::read(MOUNTS).map_err(VolumeError::io("read", MOUNTS))?;
     let lines = table.split(|byte| *byte == b'\n');
-    let mut points = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(MOUNT_POINT_FIELD)).map(unescaped);
-    match points.find(|point| point.starts_with(&folder)) {
+    let points = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(MOUNT_POINT_FIELD)).map(unescaped);
+    Ok(points.filter(|point| point.starts_with(&folder)).collect())
+}
+
+pub(super) fn refuse_mount(point: Option<&PathBuf>) -> Result<()> {
+    match point {
         Some(point) => Err(VolumeError::Conflict(format!(
             "something else is mounted on {}, and its files are not deleted or replaced with a volume; unmount it first",
             point.display()

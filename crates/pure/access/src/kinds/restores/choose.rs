@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::backup::{Consistency, SWARM_STATE, Snapshot};
+use skep_model::backup::{Lineage, SWARM_STATE, Snapshot, dependable};
 
 use crate::facts::Listing;
 use crate::kinds::backups::list;
@@ -24,19 +24,24 @@ pub(super) struct Choice<'a> {
 }
 
 /// The listings of volumes, by name.
-pub(super) struct Catalog<'a>(BTreeMap<&'a str, &'a Listing>);
+pub(super) struct Catalog<'a> {
+    listings: BTreeMap<&'a str, &'a Listing>,
+    /// The swarms whose snapshots are chosen without an id.
+    lineage: Lineage,
+    now: Timestamp,
+}
 
 impl<'a> Catalog<'a> {
-    pub(super) fn new(listings: &'a [Listing]) -> Self {
+    pub(super) fn new(listings: &'a [Listing], lineage: Lineage, now: Timestamp) -> Self {
         let of_volumes = listings.iter().filter(|listing| listing.name != SWARM_STATE);
-        Self(of_volumes.map(|listing| (listing.name.as_str(), listing)).collect())
+        Self { listings: of_volumes.map(|listing| (listing.name.as_str(), listing)).collect(), lineage, now }
     }
 
     /// Returns the group members that a snapshot names, and that have no listing here.
     pub(super) fn unlisted_group_members(&self) -> BTreeSet<&'a str> {
-        let snapshots = self.0.values().flat_map(|listing| &listing.snapshots);
+        let snapshots = self.listings.values().flat_map(|listing| &listing.snapshots);
         let companions = snapshots.flat_map(|snapshot| &snapshot.details.companions).map(String::as_str);
-        companions.filter(|name| !self.0.contains_key(name)).collect()
+        companions.filter(|name| !self.listings.contains_key(name)).collect()
     }
 
     /// Chooses one snapshot for a new volume. `id` is the beginning of an id, or empty for the newest.
@@ -54,9 +59,6 @@ impl<'a> Catalog<'a> {
     pub(super) fn in_place(&self, name: &'a str, id: &str) -> Result<Choice<'a>> {
         let snapshot = self.one(name, id)?;
         let mut choice = if id.is_empty() { self.newest_whole(&[name])? } else { self.whole(&[name], snapshot)? };
-        if choice.snapshots.values().any(|snapshot| is_dump(snapshot)) {
-            return Err(dump_advice(name));
-        }
         choice.notes.extend(self.troubles(choice.snapshots.keys().copied()));
         Ok(choice)
     }
@@ -66,13 +68,13 @@ impl<'a> Catalog<'a> {
         let groups = self.groups(stack)?;
         let names = groups.concat();
         if names.is_empty() {
-            return Err("the target has no such backups; `skep volume snapshots` lists what it has".to_owned());
+            return Err(format!("the target has no such backups{}", self.advice(self.listings.keys().copied())));
         }
         let mut choice = Choice::default();
         if id.is_empty() {
             for group in &groups {
                 let (used, retired) = self.split_off_retired(group);
-                choice.add(self.newest_whole(&used)?)?;
+                choice.add(self.newest_whole(&used).or_else(|_| self.each_newest(&used))?)?;
                 if !retired.is_empty() {
                     choice.notes.push(format!("Not restored, since their stack had given them up: {}.", list(retired)));
                 }
@@ -86,12 +88,7 @@ impl<'a> Catalog<'a> {
                 choice.notes.push(format!("Not restored, for lack of a snapshot of that moment: {}.", list(absent)));
             }
         }
-        let dumps = Vec::from_iter(choice.snapshots.extract_if(.., |_, snapshot| is_dump(snapshot)));
-        if let Some((name, _)) = dumps.first().filter(|_| choice.snapshots.is_empty()) {
-            return Err(dump_advice(name));
-        }
-        choice.notes.extend(dumps.iter().map(|(name, _)| format!("{name} is not restored: {}.", dump_advice(name))));
-        let unreadable = self.0.iter().filter(|(_, listing)| listing.problem.is_some()).map(|(name, _)| *name);
+        let unreadable = self.listings.iter().filter(|(_, listing)| listing.problem.is_some()).map(|(name, _)| *name);
         choice.notes.extend(self.troubles(unreadable.chain(choice.snapshots.keys().copied())));
         Ok(choice)
     }
@@ -100,7 +97,7 @@ impl<'a> Catalog<'a> {
     fn groups(&self, wanted: Option<&str>) -> Result<Vec<Vec<&'a str>>> {
         let mut stacks = BTreeMap::<&str, Vec<&str>>::new();
         let mut alone = Vec::new();
-        for (&name, listing) in &self.0 {
+        for (&name, listing) in &self.listings {
             // Only the name of an unreadable repository hints at its stack.
             if listing.problem.is_some() && wanted.is_none_or(|stack| name.starts_with(&format!("{stack}_"))) {
                 self.check_readable(name)?;
@@ -146,6 +143,24 @@ impl<'a> Catalog<'a> {
              with --as",
             list(involved)
         ))
+    }
+
+    /// For a stack without any common moment, which release 0.2.0 allowed.
+    fn each_newest(&self, names: &[&'a str]) -> Result<Choice<'a>> {
+        let mut choice = Choice::default();
+        names.iter().try_for_each(|name| choice.add(self.newest_whole(&[name])?))?;
+        choice.notes.push(format!("No backup has all of {}, so each gets its newest snapshot.", list(names)));
+        Ok(choice)
+    }
+
+    /// The end of a refusal for lack of a snapshot.
+    fn advice<'b>(&self, names: impl IntoIterator<Item = &'b str>) -> String {
+        let all = names.into_iter().flat_map(|name| self.snapshots(name));
+        let foreign = all.filter(|it| it.consistency.is_some() && !self.lineage.includes(it));
+        match list(BTreeSet::from_iter(foreign.map(|it| format!("{:.8}", it.details.swarm)))).as_str() {
+            "" => "; `skep backup ls` lists what it has".to_owned(),
+            swarms => format!(" by this swarm; to take those of another, name it with --from-swarm: {swarms}"),
+        }
     }
 
     /// A volume that a stack no longer uses holds the others back for ever, so the sentence has the way round it.
@@ -198,26 +213,26 @@ impl<'a> Catalog<'a> {
             return self.by_id(&[name], id);
         }
         let newest = self.newest_first(name).into_iter().next();
-        newest.ok_or_else(|| "the target has no backup of it; `skep volume snapshots` lists what it has".to_owned())
+        newest.ok_or_else(|| format!("the target has no backup of it{}", self.advice([name])))
     }
 
     fn by_id(&self, names: &[&str], id: &str) -> Result<&'a Snapshot> {
         let all = names.iter().flat_map(|name| self.snapshots(name));
         match Vec::from_iter(all.filter(|snapshot| snapshot.id.starts_with(id)))[..] {
             [snapshot] => Ok(snapshot),
-            [] => Err(format!("no snapshot's id begins with {id:.64}; `skep volume snapshots` lists them")),
+            [] => Err(format!("no snapshot's id begins with {id:.64}; `skep backup ls` lists them")),
             _ => Err(format!("the ids of several snapshots begin with {id}; give more of it")),
         }
     }
 
     fn snapshots(&self, name: &str) -> impl Iterator<Item = &'a Snapshot> + use<'a> {
-        self.0.get(name).copied().into_iter().flat_map(|listing| &listing.snapshots)
+        self.listings.get(name).copied().into_iter().flat_map(|listing| &listing.snapshots)
     }
 
-    /// Leaves out the snapshots that skep did not make, which only their id chooses.
+    /// Leaves out the snapshots that only their id chooses.
     fn newest_first(&self, name: &str) -> Vec<&'a Snapshot> {
-        let mut own = Vec::from_iter(self.snapshots(name).filter(|snapshot| snapshot.consistency.is_some()));
-        own.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.moment));
+        let mut own = self.listings.get(name).map_or_else(Vec::new, |listing| dependable(&listing.snapshots, self.now));
+        own.retain(|snapshot| self.lineage.includes(snapshot));
         own
     }
 
@@ -226,14 +241,15 @@ impl<'a> Catalog<'a> {
     }
 
     fn check_readable(&self, name: &str) -> Result<()> {
-        match self.0.get(name).and_then(|listing| listing.problem.as_ref()) {
+        match self.listings.get(name).and_then(|listing| listing.problem.as_ref()) {
             Some(problem) => Err(format!("the backups of {name} cannot be read: {problem}")),
             None => Ok(()),
         }
     }
 
     fn troubles(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-        names.into_iter().filter_map(|name| self.0.get(name)?.trouble()).collect()
+        let listings = names.into_iter().filter_map(|name| self.listings.get(name));
+        listings.flat_map(|listing| listing.trouble().into_iter().chain(listing.misdated(self.now))).collect()
     }
 }
 
@@ -253,15 +269,4 @@ impl Choice<'_> {
 /// Whether the snapshot's stack had this volume.
 fn has_volume(snapshot: &Snapshot, name: &str) -> bool {
     snapshot.details.stack_volumes.iter().any(|own| own == name)
-}
-
-pub(super) fn is_dump(snapshot: &Snapshot) -> bool {
-    snapshot.consistency == Some(Consistency::Hook)
-}
-
-fn dump_advice(name: &str) -> String {
-    format!(
-        "its backup is the output of a hook, not the volume's files. `skep volume restore {name} --as {name}-dump` puts \
-         that file into a new volume, from which the database's own tool can load it"
-    )
 }

@@ -111,6 +111,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         content,
         source: &wish.source,
         takes_back_writers: deployment.takes_back_writers,
+        data_step: revisions::backup_unless(request.view, deployment.consent.no_backup),
     };
     steps.push(revisions::propose(request, &present, &base, draft)?);
     Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))

@@ -7,7 +7,7 @@ use skep_model::automation::images::{ImageStage, ImageUpdates};
 use skep_model::backup::BackupTarget;
 use skep_model::reference::shortened;
 use skep_model::service::{Service, ServiceSpec, UpdateState};
-use skep_model::stack::{Condition, Content, Origin, Outcome, Stack};
+use skep_model::stack::{Condition, Content, DataStep, Origin, Outcome, Stack};
 use skep_model::volume::{Volume, mounts};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, View};
@@ -127,6 +127,13 @@ fn revise(request: &Request<'_>, stack: &str, service: &Service, image: &str) ->
     reruns::decide(&present, &mut content, jobs);
     let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
     let origin = Origin::ImageUpdate { image: image.to_owned() };
-    let draft = Draft { origin, author: AUTHOR, content, source: &source, takes_back_writers: false };
+    let draft = Draft {
+        origin,
+        author: AUTHOR,
+        content,
+        source: &source,
+        takes_back_writers: false,
+        data_step: DataStep::BackUp,
+    };
     Ok(revisions::propose(request, &present, &base, draft)?.admitted)
 }

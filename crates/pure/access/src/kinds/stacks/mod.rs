@@ -23,4 +23,5 @@ pub(crate) mod rotation;
 mod specs;
 mod steps;
 mod uploads;
+mod with_data;
 mod writers;

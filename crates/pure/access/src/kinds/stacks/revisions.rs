@@ -2,8 +2,8 @@
 
 use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::stack::{Content, Origin, Outcome, Revision, Source, Stack, StackService};
-use skep_store::{Batch, Change, ObjectKey};
+use skep_model::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
+use skep_store::{Batch, Change, ObjectKey, View};
 
 use super::present::Present;
 use super::steps::{Step, encoded_bytes, guard};
@@ -22,17 +22,28 @@ pub(super) struct Draft<'a> {
     pub(super) content: Content,
     pub(super) source: &'a Source,
     pub(super) takes_back_writers: bool,
+    pub(super) data_step: DataStep,
+}
+
+/// A swarm of an older format takes no backup before a deploy anyway.
+pub(super) fn backup_unless(view: &View, is_skipped: bool) -> DataStep {
+    if is_skipped && view.has_full_backups() { DataStep::Skip } else { DataStep::BackUp }
 }
 
 /// `base` is [`Present::base`].
 pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Content, draft: Draft<'_>) -> Result<Step> {
     let (view, name) = (present.view, present.name);
     let mut admitted = request.admit(Vec::new());
-    if let Some(number) = unchanged(present, base, &draft.content) {
+    // A deploy under way may wait for a backup, or be about to restore.
+    let changes_data = match present.coming {
+        Some(coming) => coming.data_step != draft.data_step && draft.data_step != DataStep::BackUp,
+        None => matches!(draft.data_step, DataStep::Restore(_)),
+    };
+    if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !changes_data) {
         admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: false });
         return Ok(admitted.into());
     }
-    let Draft { origin, author, content, source, takes_back_writers } = draft;
+    let Draft { origin, author, content, source, takes_back_writers, data_step } = draft;
     let action = if matches!(origin, Origin::Rollback { .. }) { "stack.rollback" } else { "stack.deploy" };
     let specs = content.services.values().map(|entry| &entry.spec);
     let mut used = Vec::from_iter(specs.flat_map(labelled_objects));
@@ -42,17 +53,17 @@ pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Conte
     guard(view, &mut admitted.batch, used);
 
     let mut number = present.stored.as_ref().map_or(0, |stored| stored.spec.wanted);
-    let mut next_revision = |origin, content, source: Source| {
+    let mut next_revision = |origin, content, source: Source, data_step| {
         number += 1;
         let (stack, author) = (name.to_owned(), author.to_owned());
-        storing(present, Revision { stack, number, origin, author, content, source, takes_back_writers })
+        storing(present, Revision { stack, number, origin, author, content, source, takes_back_writers, data_step })
     };
     let mut revisions = Vec::new();
     if must_record_found(request, present) {
         let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
-        revisions.push(next_revision(Origin::Found, present.found(), source)?);
+        revisions.push(next_revision(Origin::Found, present.found(), source, DataStep::default())?);
     }
-    revisions.push(next_revision(origin, content, source.clone())?);
+    revisions.push(next_revision(origin, content, source.clone(), data_step)?);
     // Otherwise every write to a service changes the stack, which guards the batch.
     if present.is_edited() {
         guard(view, &mut admitted.batch, present.live.values().map(|service| ObjectKey::Service(service.id.clone())));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use skep_model::automation::cron::is_one_off;
 use skep_model::reference::Reference;
 use skep_model::service::ServiceSpec;
-use skep_model::stack::{Origin, Revision, Stack};
+use skep_model::stack::{DataStep, Origin, Revision, Stack};
 use skep_store::View;
 
 use super::images::credentials_for;
@@ -14,7 +14,7 @@ use super::present::Present;
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, data, specs, steps};
+use super::{clashes, data, specs, steps, with_data};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::StackRollback;
@@ -34,6 +34,9 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
     look_for_local_networks(request, &mut target.content.networks.values().map(|network| &network.name))?;
     let mut content = target.content.clone();
     reruns::keep_jobs(&present, &mut content);
+    if wish.consent.with_data {
+        with_data::drop_migrations(&target.content, &mut content);
+    }
     let mut effects = data::keep_files_in_rollback(request, &present, &mut content)?;
 
     // A network that a later revision dropped is made again, with a new id.
@@ -66,14 +69,24 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
     let has_run = |name: &&String| present.live_spec(name) != target.content.services.get(*name).map(|old| &old.spec);
-    for name in base.services.keys().filter(|name| base.is_migration(name)).filter(has_run) {
+    for name in
+        base.services.keys().filter(|name| base.is_migration(name)).filter(has_run).filter(|_| !wish.consent.with_data)
+    {
         warnings.push(format!("a rollback runs no migration, so the changes that {name} has made to the data stay"));
     }
     for name in target.content.services.keys().filter(|name| !content.services.contains_key(*name)) {
         warnings
             .push(format!("a rollback runs no job, so it leaves out {name}; deploy a file with that job to run it"));
     }
+    // A rollback must also work while the target is down, so it takes no backup.
+    let mut data_step = revisions::backup_unless(request.view, true);
+    if wish.consent.with_data {
+        let (volumes, sentences) = with_data::restorations(request, target)?;
+        data_step = DataStep::Restore(volumes);
+        effects.changes.extend(sentences);
+    }
     let draft = Draft {
+        data_step,
         origin: Origin::Rollback { to: target.number },
         author: &wish.author,
         content,

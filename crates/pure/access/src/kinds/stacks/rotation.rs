@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use skep_model::automation::cron::is_one_off;
 use skep_model::secret::{SecretBytes, VersionOrigin};
 use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::{Origin, Outcome, Stack};
+use skep_model::stack::{DataStep, Origin, Outcome, Stack};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, ObjectKey, View};
 
@@ -159,6 +159,7 @@ fn revise(request: &Request<'_>, stack: &str, target: &Target<'_>, author: &str)
     let latest = present.latest();
     let source = latest.map(|revision| revision.source.clone()).unwrap_or_default();
     let draft = Draft {
+        data_step: DataStep::BackUp,
         origin: Origin::Rotation { name: target.name.to_owned() },
         author,
         content,

@@ -4,33 +4,39 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupHistory, SWARM_STATE};
+use skep_model::backup::{BackupHistory, Protection, SWARM_STATE};
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
+use skep_model::volume::mounts::FOLDER_LABEL;
 
 use super::run::Scene;
-use crate::volumes::policies;
 
 /// Time for which a failure is shown if no schedule will try again.
 const FAILURE_SHOWN: Duration = Duration::from_hours(24);
 
-/// Enters the schedules that the labels and the target give, and empties the histories of volumes that are gone.
+/// Enters the schedules that the policies and the target give, and empties the histories of volumes that are gone.
 pub(super) fn follow_policies(scene: &mut Scene<'_>) {
-    let (now, usual) = (scene.plan.now(), scene.target.and_then(|target| target.schedule.as_ref()));
-    let mut schedules = BTreeMap::from([(SWARM_STATE, usual.cloned())]);
-    for volume in scene.records.iter() {
-        let policy = policies::for_backups(scene.uses, &volume.name).map(|(policy, _)| policy);
-        let policy = policy.filter(|policy| !policy.is_off && volume.home().is_some());
-        schedules.insert(&volume.name, policy.and_then(|policy| policy.schedule.or(usual.cloned())));
+    let (now, usual) = (scene.plan.now(), scene.settings().and_then(|target| target.schedule.clone()));
+    let is_stored = scene.view.has_full_backups();
+    // Each schedule, and whether its absence is somebody's choice.
+    let mut schedules = BTreeMap::from([(SWARM_STATE, (usual.clone(), true))]);
+    for volume in scene.records.iter().filter(|_| scene.slot.is_first() || scene.target.is_some()) {
+        let is_plain = !volume.spec.labels.contains_key(FOLDER_LABEL);
+        let policy = scene.protection(&volume.name).or((is_stored && is_plain).then(Protection::default));
+        let policy = policy.filter(|policy| policy.off.is_none() && volume.home().is_some());
+        let is_meant = policy.is_none() || !is_stored || !scene.slot.is_first();
+        schedules.insert(&volume.name, (policy.and_then(|policy| policy.schedule_with(usual.as_ref())), is_meant));
     }
     for (_, history) in scene.histories.iter_mut().filter(|(name, _)| !schedules.contains_key(name.as_str())) {
         *history = BackupHistory::default();
     }
-    for (name, schedule) in schedules {
+    for (name, (schedule, is_meant)) in schedules {
         let history = scene.histories.edit(name);
         if history.target_since != scene.target_since {
             follow_target(history, scene.target_since);
         }
+        let lost_at = history.unscheduled_at.or(history.schedule.as_ref().map(|_| now));
+        history.unscheduled_at = lost_at.filter(|_| schedule.is_none() && !is_meant);
         follow_schedule(history, schedule, now);
     }
 }
@@ -42,6 +48,7 @@ fn follow_target(history: &mut BackupHistory, target_since: Timestamp) {
         schedule: history.schedule.take(),
         scheduled_since: history.scheduled_since,
         covered_until: history.covered_until,
+        unscheduled_at: history.unscheduled_at,
         ..BackupHistory::default()
     };
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, Trial};
+use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, TargetSlot, Trial};
 use skep_model::resource::Resource;
 use skep_store::View;
 
@@ -13,39 +13,51 @@ use crate::plan::Plan;
 /// Delays before the attempts that follow a failed backup. After the last, the next due time is awaited.
 const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
 
-/// Working copies of all histories, by name.
-pub(in crate::volumes) struct Histories(BTreeMap<String, BackupHistory>);
+/// Working copies of one target's histories, by the volume's name.
+pub(in crate::volumes) struct Histories {
+    slot: TargetSlot,
+    by_name: BTreeMap<String, BackupHistory>,
+}
 
 impl Histories {
-    pub(super) fn of(view: &View) -> Self {
-        Self(view.all::<BackupHistory>().map(|stored| (stored.name.to_owned(), stored.spec.clone())).collect())
+    pub(super) fn of(view: &View, slot: TargetSlot) -> Self {
+        let own = view
+            .all::<BackupHistory>()
+            .filter_map(|stored| Some((slot.volume_of(stored.name)?.to_owned(), stored.spec.clone())));
+        Self { slot, by_name: own.collect() }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &BackupHistory)> {
-        self.0.iter()
+        self.by_name.iter()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&String, &mut BackupHistory)> {
-        self.0.iter_mut()
+        self.by_name.iter_mut()
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&BackupHistory> {
-        self.0.get(name)
+        self.by_name.get(name)
     }
 
     pub(super) fn edit(&mut self, name: &str) -> &mut BackupHistory {
-        self.0.entry(name.to_owned()).or_default()
+        self.by_name.entry(name.to_owned()).or_default()
     }
 
     pub(super) fn note_success(&mut self, name: &str, job: &Job, result: &JobResult, now: Timestamp) {
         match (job, result) {
             (_, JobResult::Saved { snapshot, .. }) => {
                 let history = self.edit(name);
+                history.dump_bytes = if let Job::Save { dump_bytes, .. } = job {
+                    dump_bytes.filter(|_| !snapshot.is_dump())
+                } else {
+                    None
+                };
                 (history.last_good, history.failure, history.needs_upkeep) = (Some(snapshot.clone()), None, true);
             }
             (Job::Upkeep { trial, .. }, _) => {
                 let history = self.edit(name);
                 history.upkeep_failure = None;
+                history.is_append_only = matches!(result, JobResult::Tidied { is_append_only: true, .. });
                 if let Some(snapshot) = trial {
                     history.trial = Some(Trial { at: now, snapshot: snapshot.clone() });
                 }
@@ -70,10 +82,10 @@ impl Histories {
 
     /// Plans the histories that have changed, and the removal of those that say nothing.
     pub(in crate::volumes) fn write(self, plan: &mut Plan) {
-        for (name, history) in self.0 {
-            let view = plan.view();
+        for (name, history) in self.by_name {
+            let (view, name) = (plan.view(), self.slot.history_name(&name));
             let is_blank = history.schedule.is_none() && history.last_good.is_none() && history.failure.is_none();
-            let change = if is_blank {
+            let change = if is_blank && history.unscheduled_at.is_none() {
                 view.delete::<BackupHistory>(&name)
             } else if view.get::<BackupHistory>(&name).is_some_and(|stored| *stored.spec == history) {
                 None

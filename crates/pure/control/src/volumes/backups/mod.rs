@@ -10,7 +10,9 @@
 
 mod follow;
 mod histories;
+mod loaders;
 mod progress;
+mod recovery;
 mod restore;
 mod run;
 mod save;
@@ -20,12 +22,17 @@ mod upkeep;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::Timestamp;
-use skep_model::backup::{BackupHistory, BackupRun, BackupTarget, Job, SWARM_STATE, Stage, Work};
+use skep_model::backup::{
+    BackupHistory, BackupRun, BackupTarget, IMAGES, Job, Part, SWARM_STATE, Stage, TargetSlot, Work,
+};
 use skep_model::resource::ONLY;
+use skep_model::stack::{Phase, Rollout, Stack};
+use skep_model::volume::Volume;
+use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use self::histories::Histories;
+pub(crate) use self::loaders::keep_loaders;
 use self::run::{HOST_AWAITED, Run, Scene};
 use super::record::Records;
 use super::uses::Uses;
@@ -37,30 +44,75 @@ const RESULT_KEPT: Duration = Duration::from_mins(10);
 
 /// Plans the runs. The caller writes the records next and the histories last, so that a restore's run and records are
 /// in one batch.
-pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: &mut dyn IdSource) -> Histories {
+pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: &mut dyn IdSource) -> Vec<Histories> {
     let view = plan.view().clone();
-    let stored = view.get::<BackupTarget>(ONLY);
-    let target_since = stored.as_ref().map_or(Timestamp::ZERO, |stored| stored.meta.created_at);
-    let (target, histories) = (stored.map(|stored| stored.spec), Histories::of(&view));
-    let mut scene = Scene { view: &view, plan, uses, records, histories, ids, target, target_since };
-    let mut runs = Run::unfinished(&view);
-    follow::follow_policies(&mut scene);
-    for run in runs.iter_mut().filter(|run| run.is_under_way()) {
-        progress::advance(&mut scene, run);
+    let mut all_runs = Run::unfinished(&view);
+    cancel_overtaken(&view, &mut all_runs);
+    let of_targets = TargetSlot::BOTH.map(|slot| {
+        let stored = view.backup_target(slot);
+        let target_since = stored.as_ref().map_or(Timestamp::ZERO, |stored| stored.meta.created_at);
+        let (target, histories) = (stored.map(|stored| stored.spec), Histories::of(&view, slot));
+        let mut scene = Scene { view: &view, plan, uses, records, histories, ids, slot, target, target_since };
+        let mut runs = Vec::from_iter(all_runs.extract_if(.., |run| run.spec.slot == slot));
+        follow::follow_policies(&mut scene);
+        for run in runs.iter_mut().filter(|run| run.is_under_way()) {
+            progress::advance(&mut scene, run);
+        }
+        recovery::advance(&mut scene, &mut runs);
+        // Upkeep comes first, so that backups which follow each other without a break leave room for it.
+        upkeep::add_due(&mut scene, &mut runs);
+        schedule::add_due(&mut scene, &mut runs);
+        begin_waiting(&mut scene, &mut runs, &all_runs);
+        all_runs.extend(runs);
+        scene.histories
+    });
+    remove_ended(plan);
+    for run in all_runs {
+        run.write(plan);
     }
-    // Upkeep comes first, so that backups which follow each other without a break leave room for it.
-    upkeep::add_due(&mut scene, &mut runs);
-    schedule::add_due(&mut scene, &mut runs);
-    begin_waiting(&mut scene, &mut runs);
-
-    remove_ended(scene.plan);
-    for run in runs {
-        run.write(scene.plan);
-    }
-    scene.histories
+    of_targets.into()
 }
 
-fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run]) {
+/// The stack's volumes that the first target gets by a schedule, or has had on request.
+pub(crate) fn protected_volumes(view: &View, stack: &str) -> BTreeSet<String> {
+    let uses = Uses::of(view);
+    let is_protected = |name: &str| {
+        let is_off = view.protection(name).is_some_and(|policy| policy.off.is_some());
+        !is_off
+            && view
+                .backup_history(TargetSlot::First, name)
+                .is_some_and(|it| it.schedule.is_some() || it.last_good.is_some())
+    };
+    let is_written = |name: &str| {
+        uses.mounts(name).any(|(service, mount)| {
+            mount.is_written && service.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
+        })
+    };
+    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+    homed.map(|volume| volume.name).filter(|name| is_protected(name) && is_written(name)).map(str::to_owned).collect()
+}
+
+/// Cancels the restore of a rollback that a user's next change of the stack ends in this decision.
+fn cancel_overtaken(view: &View, runs: &mut [Run]) {
+    for stack in view.all::<Stack>() {
+        let Some(Rollout { revision, phase: Phase::Restoring(name), .. }) = &stack.status.rollout else { continue };
+        if stack.spec.is_edited || stack.spec.is_removed || *revision != stack.spec.wanted {
+            runs.iter_mut().filter(|run| run.name == *name).for_each(|run| run.spec.is_cancelled = true);
+        }
+    }
+}
+
+/// Whether a run of the other target has one of these volumes, or has waited longer for it. An upkeep has only its
+/// own target's repository.
+fn yields_to(run: &Run, needed: &BTreeSet<String>, other: &Run) -> bool {
+    let touches_data = |run: &Run| !matches!(run.spec.work, Work::Upkeep(_));
+    let is_ahead = other.status.stage == Stage::Waiting && other.created_at < run.created_at;
+    let awaited = other.spec.work.volumes().into_iter().filter(|_| is_ahead);
+    let mut names = other.status.parts.keys().map(String::as_str).chain(awaited);
+    touches_data(run) && touches_data(other) && names.any(|name| name != SWARM_STATE && needed.contains(name))
+}
+
+fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run]) {
     let parts = || runs.iter().flat_map(|run| &run.status.parts);
     let mut is_saving_state = parts().any(|(_, part)| matches!(part.job, Job::SaveState { .. }));
     let names = parts().flat_map(|(name, part)| [name.as_str(), part.job.repository(name)]);
@@ -69,12 +121,17 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run]) {
         let needed = needed_by(scene, &run.spec.work);
         // A backup of volumes saves the state too, unless another is doing so.
         let awaits_state = matches!(run.spec.work, Work::Backup(_)) && !is_saving_state && taken.contains(SWARM_STATE);
+        // A deploy does without the state, whose upkeep may be testing every image.
+        let skips_state = awaits_state && run.spec.is_extra && run.spec.is_requested;
+        let is_free = needed.is_disjoint(&taken) && !of_other_target.iter().any(|other| yields_to(run, &needed, other));
         if run.spec.is_cancelled {
             progress::fail_all(scene, run, progress::CANCELLED);
         } else if scene.target.is_none() {
-            progress::fail_all(scene, run, "the swarm has no backup target; set one with `skep backup-target set`");
-        } else if needed.is_disjoint(&taken) && !awaits_state && !must_wait(scene, run, &needed) {
-            begin(scene, run, &needed, is_saving_state);
+            progress::fail_all(scene, run, "the swarm has no backup target; set one with `skep backup target set`");
+        } else if scene.view.is_rehearsal() && !run.spec.work.is_restore() {
+            progress::fail_all(scene, run, skep_access::REHEARSAL);
+        } else if is_free && (skips_state || !awaits_state) && !must_wait(scene, run, &needed) {
+            begin(scene, run, &needed, is_saving_state || skips_state);
         }
         if !run.status.stage.has_ended() {
             is_saving_state |= run.status.parts.values().any(|part| matches!(part.job, Job::SaveState { .. }));
@@ -86,11 +143,13 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run]) {
 /// Names of the volumes and repositories that no other run may use meanwhile.
 fn needed_by(scene: &Scene<'_>, work: &Work) -> BTreeSet<String> {
     match work {
-        Work::Backup(names) => save::with_group_members(scene, names),
+        Work::Backup(names) => save::with_companions(scene, names),
         Work::Restore { volumes, .. } => {
             volumes.iter().flat_map(|(name, source)| [name, &source.from]).cloned().collect()
         }
-        Work::Upkeep(name) => BTreeSet::from([name.clone()]),
+        Work::Upkeep(_) | Work::RestorePath { .. } | Work::RestoreImages(_) => {
+            work.volumes().into_iter().map(str::to_owned).collect()
+        }
     }
 }
 
@@ -115,6 +174,15 @@ fn begin(scene: &mut Scene<'_>, run: &mut Run, needed: &BTreeSet<String>, is_sav
             }
         }
         Work::Upkeep(name) => upkeep::begin(scene, run, &name),
+        Work::RestorePath { volume, snapshot, path } => {
+            let part = save::home_of(scene, &volume).map(|(node, marker, folder)| Part {
+                node,
+                job: Job::RestorePath { marker, folder, snapshot, path },
+                has_begun: false,
+            });
+            save::add(scene, run, &volume, part);
+        }
+        Work::RestoreImages(images) => save::add_on_manager(scene, run, IMAGES, Job::RestoreImages(images)),
     }
     run.end_if_done(scene.plan.now());
 }

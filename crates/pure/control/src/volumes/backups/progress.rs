@@ -55,6 +55,9 @@ fn failure(scene: &mut Scene<'_>, run: &Run, name: &str, part: &Part, state: Opt
     if let Some(JobState::Failed(reason)) = state {
         return Some(format!("{host}: {reason:.1000}"));
     }
+    if let Some(reason) = super::loaders::failure(scene.view, part) {
+        return Some(reason);
+    }
     let Some(node) = scene.view.node(&part.node) else { return Some(format!("the node {host} was removed")) };
     if let Job::Save { marker, .. } = &part.job {
         let home = scene.records.get(name).and_then(|volume| volume.home());
@@ -98,6 +101,17 @@ fn next_stage(scene: &Scene<'_>, run: &Run) -> Stage {
 }
 
 fn succeed(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: &Part, result: &JobResult) {
+    if let (Job::Save { details, .. }, JobResult::Saved { snapshot, .. }) = (&part.job, result)
+        && snapshot.details.folder != details.folder
+    {
+        let host = node_name(scene.view, &part.node);
+        return fail(
+            scene,
+            run,
+            name,
+            &format!("{host} runs a release of skep that cannot back up folders; upgrade it"),
+        );
+    }
     scene.histories.note_success(name, &part.job, result, scene.plan.now());
     run.status.parts.remove(name);
     run.status.results.insert(name.to_owned(), result.clone());
@@ -108,7 +122,7 @@ pub(super) fn fail(scene: &mut Scene<'_>, run: &mut Run, name: &str, reason: &st
     let (part, now) = (run.status.parts.remove(name), scene.plan.now());
     match (&run.spec.work, part) {
         (Work::Restore { .. }, Some(part)) => restore::discard(scene, name, &part),
-        (Work::Restore { .. }, None) => {}
+        (Work::Restore { .. }, None) | (Work::RestorePath { .. } | Work::RestoreImages(_), _) => {}
         (Work::Backup(_) | Work::Upkeep(_), _) if run.spec.is_cancelled => {}
         (Work::Backup(_), _) => scene.histories.note_failed_backup(name, reason, now),
         (Work::Upkeep(_), _) => scene.histories.note_failed_upkeep(name, reason, now),

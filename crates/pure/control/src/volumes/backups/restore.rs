@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::backup::{Job, JobResult, Part, Restoration};
+use skep_model::backup::{Job, JobResult, Part, Restoration, Snapshot, Trial};
 use skep_model::volume::claims::split_volume_name;
+use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::volume::{Marker, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, STACK_LABEL, VolumeId};
 use skep_store::View;
@@ -25,9 +26,10 @@ pub(super) fn begin(
     requested: Option<&NodeId>,
 ) -> Result<(), String> {
     let nodes = choose_nodes(scene, volumes, requested)?;
-    for ((name, Restoration { from, snapshot }), node) in volumes.iter().zip(nodes) {
+    for ((name, Restoration { from, snapshot, folder, loader }), node) in volumes.iter().zip(nodes) {
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
             let (id, mut labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
+            labels.remove(FOLDER_LABEL);
             // A claim binds only to a volume of its own namespace.
             if name != from
                 && let Some((namespace, _)) = split_volume_name(name)
@@ -37,7 +39,16 @@ pub(super) fn begin(
             Record { name: name.clone(), spec: Volume { id, labels, move_to: None }, status: VolumeStatus::default() }
         });
         let (marker, labels) = (volume.spec.marker(volume.status.next_epoch()), volume.spec.labels.clone());
-        let job = Job::Restore { from: from.clone(), snapshot: snapshot.id.clone(), marker, labels };
+        let job = Job::Restore {
+            from: from.clone(),
+            snapshot: snapshot.id.clone(),
+            marker,
+            labels,
+            folder: folder.clone(),
+            spares_folder: folder.is_some()
+                && (scene.view.is_rehearsal() || super::recovery::has_run(scene.plan.view(), &run.name)),
+            load: loader.as_ref().map(|loader| loader.load.clone()),
+        };
         run.status.parts.insert(name.clone(), Part { node, job, has_begun: false });
         scene.records.replace(vec![volume]);
     }
@@ -86,7 +97,7 @@ fn choose_nodes(
 fn marker_of(part: &Part) -> Option<&Marker> {
     match &part.job {
         Job::Restore { marker, .. } => Some(marker),
-        Job::Save { .. } | Job::SaveState { .. } | Job::Upkeep { .. } => None,
+        _ => None,
     }
 }
 
@@ -111,6 +122,11 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
             run.status.failures.insert(name, "the swarm has no record of the volume any more".to_owned());
             continue;
         };
+        if let Some(source) =
+            run.spec.work.restorations().and_then(|all| all.get(&name)).filter(|source| source.from == name)
+        {
+            note_source(scene, &name, &source.snapshot);
+        }
         moves::cancel(&mut volume, now);
         volume.retire_standby(now);
         // Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
@@ -121,6 +137,20 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
         (volume.spec.move_to, volume.status.failure) = (None, None);
         volume.status.settle(part.node.clone(), Origin::SetAside(marker.key()));
         scene.records.replace(vec![volume]);
+    }
+}
+
+/// A restored swarm's history is older than the snapshot that it has just restored.
+fn note_source(scene: &mut Scene<'_>, name: &str, snapshot: &Snapshot) {
+    let (view, now) = (scene.view, scene.plan.now());
+    let history = scene.histories.edit(name);
+    let is_newer = history.last_good.as_ref().is_none_or(|last| last.moment < snapshot.moment);
+    if is_newer && view.recovery().is_some() && view.lineage().includes(snapshot) && !snapshot.is_from_future(now) {
+        history.last_good = Some(snapshot.clone());
+        history.trial = Some(Trial { at: now, snapshot: snapshot.id.clone() });
+    }
+    if snapshot.is_dump() && view.has_full_backups() {
+        history.dump_bytes = Some(snapshot.bytes);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::backup::{BackupRun, BackupTarget, RunStatus, Stage, Work};
+use skep_model::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, TargetSlot, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
 use skep_model::{NodeId, Timestamp};
@@ -24,6 +24,7 @@ pub(super) struct Scene<'a> {
     pub(super) records: &'a mut Records,
     pub(super) histories: Histories,
     pub(super) ids: &'a mut dyn IdSource,
+    pub(super) slot: TargetSlot,
     pub(super) target: Option<&'a BackupTarget>,
     /// Creation time of the target, which tells it from its predecessor. Zero without one.
     pub(super) target_since: Timestamp,
@@ -37,8 +38,17 @@ pub(super) struct Run {
 }
 
 impl Scene<'_> {
-    pub(super) fn swarm_id(&self) -> String {
-        self.view.cluster().map_or_else(String::new, |cluster| cluster.id.to_string())
+    /// The first target, whose schedule and retention count for both. `None` if this one is missing.
+    pub(super) fn settings(&self) -> Option<&BackupTarget> {
+        self.target.and(self.view.backup_target(TargetSlot::First)).map(|stored| stored.spec)
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        self.target.is_some() && !self.view.is_passive()
+    }
+
+    pub(super) fn protection(&self, name: &str) -> Option<Protection> {
+        crate::volumes::policies::protection(self.view, self.uses, name)
     }
 
     /// A manager that can take an order.
@@ -51,7 +61,8 @@ impl Scene<'_> {
 impl Run {
     /// Makes a run of the leader's own.
     pub(super) fn new(scene: &mut Scene<'_>, work: Work) -> Self {
-        let (name, spec) = (base36_25(scene.ids.next_id()), BackupRun::new(work, false));
+        let (name, spec) =
+            (base36_25(scene.ids.next_id()), BackupRun { slot: scene.slot, ..BackupRun::new(work, false) });
         Self { name, created_at: scene.plan.now(), spec, status: RunStatus::default() }
     }
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, SWARM_STATE, Work};
+use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, ReleaseBackup, SWARM_STATE, Work};
+use skep_model::stack::{DataStep, Revision, Stack};
 
 use super::run::{Run, Scene};
 use crate::volumes::policies::stack_of;
@@ -18,7 +19,7 @@ enum Circle {
 }
 
 pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
-    if scene.target.is_none() {
+    if !scene.may_write() {
         return;
     }
     let mut circles: BTreeMap<(Circle, String), Vec<(String, BackupHistory)>> = BTreeMap::new();
@@ -41,6 +42,36 @@ pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
             runs.push(Run::new(scene, Work::Backup(names.iter().cloned().collect())));
         }
     }
+    add_after_deploys(scene, runs);
+}
+
+/// Saves the state after a deploy, so that a recovery brings that release. If the deploy may have changed the form of
+/// the data, the volumes go with it.
+fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
+    let (view, now) = (scene.view, scene.plan.now());
+    let is_in_use = scene.histories.get(SWARM_STATE).is_some_and(|history| history.last_good.is_some());
+    for stack in view.all::<Stack>().filter(|_| is_in_use && view.has_full_backups()) {
+        let Some(ended) = stack.status.ended.get(&stack.spec.wanted).filter(|ended| ended.at <= now) else { continue };
+        let is_behind = |name: &String| {
+            let Some(history) = scene.histories.get(name) else { return false };
+            history.covered_until < ended.at && history.last_good.as_ref().is_some_and(|last| last.moment < ended.at)
+        };
+        let revision = view.revision(stack.name, stack.spec.wanted);
+        let release = view.get::<ReleaseBackup>(&Revision::key(stack.name, stack.spec.wanted));
+        let mut names = BTreeSet::from_iter(release.iter().flat_map(|it| it.spec.snapshots.keys().cloned()));
+        if let Some(DataStep::Restore(volumes)) = revision.map(|revision| &revision.data_step) {
+            names.extend(volumes.keys().cloned());
+        }
+        names.retain(|name| scene.records.get(name).is_some_and(|volume| volume.home().is_some()));
+        names.insert(SWARM_STATE.to_owned());
+        names.retain(is_behind);
+        if !names.is_empty() && !names.iter().any(|name| is_being_saved(runs, name)) {
+            names.iter().for_each(|name| cover(scene, name));
+            let mut run = Run::new(scene, Work::Backup(names));
+            run.spec.is_extra = true;
+            runs.push(run);
+        }
+    }
 }
 
 fn circle(scene: &Scene<'_>, name: &str) -> Circle {
@@ -57,7 +88,11 @@ fn circle(scene: &Scene<'_>, name: &str) -> Circle {
 fn is_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
     let is_at_hand = name == SWARM_STATE || scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view));
     let retry_at = history.failure.as_ref().and_then(|failure| failure.retry_at).filter(|_| is_at_hand);
-    history.next_due().into_iter().chain(retry_at).min().is_some_and(|at| scene.plan.has_come(at))
+    // The time of a snapshot from the future would hide that later backups are missing.
+    let is_misdated = history.last_good.as_ref().is_some_and(|last| last.is_from_future(scene.plan.now()));
+    let is_first_since = history.covered_until == history.scheduled_since && history.failure.is_none();
+    (is_misdated && is_first_since && scene.view.has_full_backups())
+        || history.next_due().into_iter().chain(retry_at).min().is_some_and(|at| scene.plan.has_come(at))
 }
 
 fn is_being_saved(runs: &[Run], name: &str) -> bool {

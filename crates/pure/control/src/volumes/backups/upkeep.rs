@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::backup::{BackupRun, Job, Part, Retention, SWARM_STATE, Snapshot, Work};
+use skep_model::backup::{BackupRun, Job, Part, ReleaseBackup, Retention, SWARM_STATE, Snapshot, Work};
 use skep_store::View;
 
 use super::progress;
@@ -19,7 +19,7 @@ pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         unfinished().any(|run| run.status.results.contains_key(name) || run.spec.work == Work::Upkeep(name.to_owned()))
     };
     let needy = scene.histories.iter().filter(|(_, history)| history.needs_upkeep).map(|(name, _)| name);
-    let due = needy.filter(|name| scene.target.is_some() && !is_in_a_run(name) && node_for(scene, name).is_some());
+    let due = needy.filter(|name| scene.may_write() && !is_in_a_run(name) && node_for(scene, name).is_some());
     for name in Vec::from_iter(due.cloned()) {
         runs.push(Run::new(scene, Work::Upkeep(name)));
     }
@@ -41,9 +41,10 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
         return;
     };
     let (now, retention) = (scene.plan.now(), retention(scene, name).unwrap_or(Retention::EVERYTHING));
+    let owner = scene.view.lineage().owner;
     let history = scene.histories.edit(name);
     history.needs_upkeep = false;
-    let Some(last_good) = &history.last_good else {
+    let Some(last_good) = history.last_good.as_ref().filter(|last| last.details.swarm == owner) else {
         run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
         return;
     };
@@ -56,23 +57,22 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     run.status.parts.insert(name.to_owned(), Part { node, job, has_begun: false });
 }
 
-/// Ids of the repository's snapshots that restores are waiting for.
+/// Ids of the repository's snapshots that restores are waiting for, or that a rollback could return to.
 fn awaited(view: &View, name: &str) -> Vec<String> {
     let unfinished = view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended());
-    let restorations = unfinished.filter_map(|run| match &run.spec.work {
-        Work::Restore { volumes, .. } => Some(volumes.values()),
-        Work::Backup(_) | Work::Upkeep(_) => None,
-    });
-    restorations.flatten().filter(|source| source.from == name).map(|source| source.snapshot.id.clone()).collect()
+    let restorations = unfinished.filter_map(|run| run.spec.work.restorations()).flat_map(|volumes| volumes.values());
+    let of_restores = restorations.filter(|source| source.from == name).map(|source| &source.snapshot);
+    let of_releases = view.all::<ReleaseBackup>().filter_map(|release| release.spec.snapshots.get(name));
+    of_restores.chain(of_releases).map(|snapshot| snapshot.id.clone()).collect()
 }
 
-/// Returns `None` if nothing may be removed. The label with the retention may have gone with the volume's service.
+/// Returns `None` if nothing may be removed. The label with the retention may have gone before it could be stored.
 fn retention(scene: &Scene<'_>, name: &str) -> Option<Retention> {
-    let of_target = scene.target.map(|target| target.retention);
+    let of_target = scene.settings().map(|target| target.retention);
     if name == SWARM_STATE {
         return of_target;
     }
-    let policy = policies::for_backups(scene.uses, name)?.0;
+    let policy = scene.protection(name)?;
     policy.retention.or(of_target).filter(|_| !has_partner_behind(scene, name))
 }
 

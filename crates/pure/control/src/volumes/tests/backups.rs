@@ -97,7 +97,7 @@ impl World {
 
     fn save(&mut self, volume: &str) {
         let mut snapshot = snapshot(self.now);
-        if let Some((_, Job::Save { details, .. })) = self.job(volume) {
+        if let Some((_, Job::Save { details, .. } | Job::SaveState { details })) = self.job(volume) {
             snapshot.details = details;
         }
         let result = JobResult::Saved { snapshot, added_bytes: 1, pause: None };
@@ -112,7 +112,7 @@ impl World {
     }
 
     fn tidy(&mut self, volume: &str) {
-        self.report_job(volume, JobState::Done(JobResult::Tidied { kept: 1, removed: 0 }));
+        self.report_job(volume, JobState::Done(JobResult::Tidied { kept: 1, removed: 0, is_append_only: false }));
     }
 
     fn pass_to_next_hour(&mut self) {
@@ -254,12 +254,12 @@ fn a_restore_is_tried_after_the_first_backup_after_a_failed_test_and_after_a_wee
 }
 
 #[test]
-fn no_snapshot_is_removed_while_the_service_with_the_retention_is_gone() {
+fn a_retention_outlasts_its_service() {
     let mut world = swarm_with_target(2);
     let db = world.database("db", "data", |spec| label(spec, "skep.backup.keep", "daily=365"));
     world.remove(&db);
     world.back_up("run", "data");
-    assert!(matches!(world.save_all(&["data"]), Job::Upkeep { retention: Retention::EVERYTHING, .. }));
+    assert!(matches!(world.save_all(&["data"]), Job::Upkeep { retention: Retention { daily: 365, .. }, .. }));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::tests::World;
 
 impl World {
     fn restore(&mut self, volumes: &[&str]) {
-        let source = |name: &str| Restoration { from: name.to_owned(), snapshot: snapshot(self.now) };
+        let source = |name: &str| Restoration::new(name, snapshot(self.now));
         let volumes = volumes.iter().map(|name| ((*name).to_owned(), source(name))).collect();
         self.request("restore", Work::Restore { volumes, node: None });
     }
@@ -131,7 +131,7 @@ fn the_changes_of_a_restore_are_not_split_between_batches() {
 #[test]
 fn a_claim_that_is_restored_for_another_namespace_belongs_to_that() {
     let mut world = swarm_with_target(1);
-    let source = Restoration { from: "default_pvc.data".to_owned(), snapshot: snapshot(world.now) };
+    let source = Restoration::new("default_pvc.data", snapshot(world.now));
     world.request("restore", Work::Restore { volumes: [("test_pvc.data".to_owned(), source)].into(), node: None });
     let volume = world.view().get::<skep_model::volume::Volume>("test_pvc.data").unwrap();
     assert_eq!(volume.spec.labels[skep_model::STACK_LABEL], "test");

@@ -133,7 +133,7 @@ fn a_drain_of_the_home_spares_the_standby_and_a_drain_of_the_standby_replaces_it
 }
 
 #[test]
-fn a_standby_outlasts_its_service_and_goes_a_day_after_its_label() {
+fn a_standby_outlasts_its_service_and_its_label_and_goes_a_day_after_it_is_ended() {
     let mut world = swarm(2);
     let db = world.guarded_database();
     let node = world.standby_node();
@@ -141,6 +141,9 @@ fn a_standby_outlasts_its_service_and_goes_a_day_after_its_label() {
     world.remove(&db);
     assert_eq!(world.standby_node(), node);
     world.database("db", "data", |spec| mount(spec, "wal"));
+    assert_eq!(world.standby_node(), node);
+    world.apply(Vec::from(["data", "wal"].map(|name| world.view().protect(name, Default::default()))));
+    world.settle();
     assert_eq!((world.standby_node().as_str(), world.disk(&node).report.set_aside.len()), ("", 2));
     world.pass(DAY);
     assert!(world.disk(&node).report.set_aside.is_empty());

@@ -49,13 +49,13 @@ impl Swarm {
     }
 }
 
-fn saved() -> JobState {
+fn saved(view: &View) -> JobState {
     let snapshot = Snapshot {
         id: "0123456789".into(),
         moment: NOW,
         host: "n1".into(),
         consistency: Some(Consistency::Paused),
-        details: Details::default(),
+        details: Details { swarm: view.lineage().owner, ..Details::default() },
         files: 1,
         bytes: 2048,
     };
@@ -68,7 +68,7 @@ fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
     swarm.set_target(None);
     assert_eq!(swarm.row().backup, None);
     swarm.start_backup("first");
-    let progress = JobProgress { files: 1, bytes: 1024, total_bytes: Some(2048) };
+    let progress = JobProgress { files: 1, awaits_target: false, bytes: 1024, total_bytes: Some(2048) };
     assert_eq!(swarm.report_job("first", JobState::Preparing(progress)).unwrap().state, "running");
     assert_eq!(swarm.row().job.unwrap().progress, "uploading ahead of the pause, 1 KiB of 2 KiB");
 
@@ -79,7 +79,7 @@ fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
     assert_eq!(swarm.row().job, None);
 
     swarm.start_backup("second");
-    let job = swarm.report_job("second", saved()).unwrap().jobs.pop().unwrap();
+    let job = swarm.report_job("second", saved(swarm.view())).unwrap().jobs.pop().unwrap();
     assert_eq!(job.progress, "saved as snapshot 01234567 (2 KiB, 1 KiB added, paused for under a second)");
     assert!(!swarm.alerts(NOW).contains("/data"), "{}", swarm.alerts(NOW));
     assert_eq!(swarm.row().backup.unwrap().state, "ok");

@@ -73,7 +73,8 @@ impl PendingRequests {
                 continue;
             }
             for task_id in tasks {
-                let error = Some(format!("node {node_id} is not available"));
+                // The logs of a removed node are gone for good, like those of a removed task.
+                let error = view.node(&node_id).map(|_| format!("node {node_id} is not available"));
                 let _ = sink.try_send(LogPart::Ended { task_id, error });
             }
         }

@@ -1,0 +1,73 @@
+//! Single files of a snapshot, and the folders and files of a host.
+
+use skep_e2e::Lab;
+
+use crate::backups::swarm::Swarm;
+use crate::deploy::project::Project;
+
+#[test]
+fn one_path_is_listed_read_and_put_back_beside_newer_files() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target");
+    swarm.create("db", "data", "busybox sleep 1d");
+    let inside = |script: &str| swarm.sh(&format!("docker exec -w /data db.1 sh -ec \"{script}\"")).ok();
+    inside("mkdir -p a/b c; echo old >'a/b/x y'; echo old >a/z; echo old >c/d; ln -s /etc/passwd link");
+    swarm.sh("skep backup now").ok();
+    assert_eq!(swarm.sh("skep backup files -q data /a").ok(), "a/b\na/z");
+    swarm.sh("skep backup cat data link").fails("no regular file");
+    swarm.sh("skep backup cat data a/none").fails("has no a/none");
+
+    inside("rm -r a/b c; echo new >a/z; echo new >a/later; ln -s $PWD c");
+    swarm.sh("skep backup restore -f data --path 'a/b/x y'; skep backup restore -f data --path /a/z").ok();
+    assert_eq!(inside("cat a/b/* a/z a/later a/.z.before-restore-*"), "old\nold\nnew\nnew");
+    swarm.sh("skep backup restore -f data --path c/d").fails("cannot put c/d in place");
+    assert!(!swarm.folder.path().join("d").exists(), "a task's link has led out of the volume");
+}
+
+#[test]
+fn a_folder_a_mounted_disk_and_a_file_of_the_host_are_restored_and_that_is_undone() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly");
+    let prepare = "mount -t tmpfs x /srv; cd /srv; mkdir folder disk; mount -t tmpfs x disk; touch file";
+    swarm.lab.on(1, &["sh", "-ec", prepare]).ok();
+    let volumes = "[/srv/folder:/folder, /srv/disk:/disk, /srv/file:/file]";
+    let compose = format!("services: {{db: {{image: busybox, command: sleep 1d, init: true, volumes: {volumes}}}}}");
+    let shop = Project::new(&swarm, "shop", &compose);
+    shop.deploy(0);
+    shop.inside("db", "echo -n old | tee /folder/x /disk/x /file");
+    swarm.sh("skep backup now").ok();
+    shop.inside("db", "echo -n new | tee /folder/x /folder/y /disk/x /disk/y /file");
+
+    swarm.sh("skep backup restore -f --stack shop").fails("is a mount point");
+    swarm.change("docker service scale -d shop_db=0");
+    swarm.soon("docker ps -q | wc -l", "0");
+    swarm.sh("skep backup restore -f --stack shop; docker service scale -d shop_db=1").ok();
+    let read = "echo [$(docker exec shop_db.1 sh -c 'cat /folder/* /disk/* /file')]";
+    swarm.soon(read, "[oldoldold]");
+    swarm.sh("for name in $(skep volume ls -q); do skep volume undo $name; done").ok();
+    swarm.soon(read, "[newnewnewnewnew]");
+}
+
+#[test]
+fn a_folder_whose_disk_is_gone_is_no_backup_and_a_rehearsal_spares_a_share() {
+    let Some(swarm) = Swarm::of(Lab::hosts(2)) else { return };
+    swarm.sh("docker swarm init --advertise-addr $NODE1").ok();
+    swarm.set_target("$PWD/target");
+    let on = |host: usize, script: &str| swarm.lab.on(host, &["sh", "-ec", script]).ok();
+    for host in [1, 2] {
+        on(host, &format!("mount -t tmpfs x /srv; mkdir /srv/data; echo node{host} >/srv/data/rows"));
+    }
+    let compose = "services: {db: {image: busybox, command: sleep 1d, init: true, volumes: ['/srv/data:/data']}}";
+    Project::new(&swarm, "shop", compose).deploy(0);
+    swarm.sh("skep backup now").ok();
+    on(1, "rm /srv/data/rows");
+    swarm.sh("skep backup now").fails("has lost all its files");
+
+    let recover = "DOCKER_HOST=$HOST2 skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2";
+    swarm.sh(recover).fails("may be production's");
+    assert_eq!(on(2, "cat /srv/data/rows; rm -r /srv/data"), "node2");
+    swarm.sh(recover).ok();
+    assert_eq!(on(2, "cat /srv/data/rows; echo trial >/srv/data/rows"), "node1");
+    swarm.sh(&format!("{recover} --production --force")).ok();
+    assert_eq!(on(2, "cat /srv/data/rows"), "node1");
+}

@@ -1,0 +1,62 @@
+//! Two swarms with one target, and one swarm with two.
+
+use skep_e2e::Lab;
+
+use crate::backups::swarm::Swarm;
+
+const CREATE: &str = "docker service create -q --name db --init --mount src=data,dst=/data busybox sleep 1d";
+
+/// The first host is production, with the row `monday` in a backup. The second is in no swarm.
+fn production() -> Option<Swarm> {
+    let swarm = Swarm::of(Lab::hosts(2))?;
+    swarm.sh("docker swarm init --advertise-addr $NODE1").ok();
+    swarm.set_target("$PWD/target --keep last=1");
+    swarm.create("db", "data", "busybox sleep 1d");
+    swarm.sh("docker exec db.1 sh -c 'echo monday >/data/rows'; skep backup now").ok();
+    swarm.await_upkeep("data");
+    Some(swarm)
+}
+
+#[test]
+fn a_restored_copy_neither_removes_nor_replaces_the_snapshots_of_production() {
+    let Some(swarm) = production() else { return };
+    let on_copy = |script: &str| swarm.sh(&format!("export DOCKER_HOST=$HOST2; {script}"));
+    on_copy("skep swarm restore --from $PWD/target --recovery-key-file key --advertise-addr $NODE2").ok();
+    swarm.soon("DOCKER_HOST=$HOST2 skep volume restore --all --force", "restored from");
+    on_copy("skep backup now").fails("rehearsal");
+    swarm.soon("docker -H $HOST2 exec db.1 sh -c 'cat /data/rows; echo copy >/data/rows'", "monday");
+    on_copy("skep backup end-rehearsal --force; skep backup now; skep backup now").ok();
+    swarm.soon("skep backup ls data | grep -c \"another swarm's\"", "1");
+
+    assert_eq!(swarm.sh("skep backup cat data rows").ok(), "monday");
+    let other = "$(skep backup ls data --format '{{.Swarm}}' | tail -1)";
+    swarm.sh(&format!("skep backup restore data --from-swarm {other}")).fails("ANOTHER SWARM");
+    swarm
+        .sh("skep backup now; skep backup recover $PWD/target --recovery-key-file key --dry-run")
+        .fails("--from-swarm");
+}
+
+#[test]
+fn a_second_swarm_takes_the_data_and_production_keeps_to_its_own() {
+    let Some(swarm) = production() else { return };
+    swarm
+        .sh(&format!(
+            "export DOCKER_HOST=$HOST2; docker swarm init --advertise-addr $NODE2
+         skep backup target set $PWD/target --recovery-key-file key; skep backup restore data --force; {CREATE}
+         docker exec db.1 sh -c 'grep monday /data/rows && echo staging >/data/rows'; skep backup now"
+        ))
+        .ok();
+    swarm.sh("docker exec db.1 rm /data/rows; skep backup restore data --force").ok();
+    swarm.soon("docker exec db.1 cat /data/rows", "monday");
+}
+
+#[test]
+fn the_second_target_gets_backups_and_brings_the_swarm_back_while_the_first_is_gone() {
+    let Some(swarm) = production() else { return };
+    swarm.sh("mkdir second; skep backup target set --second $PWD/second; mv target lost").ok();
+    swarm.sh("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now").fails("/target");
+    assert_eq!(swarm.sh("skep backup cat --second data rows").ok(), "friday");
+    swarm.lab.lab(&["kill", "node1"]).ok();
+    let recover = "skep backup recover $PWD/second --recovery-key-file key --advertise-addr $NODE2 --production";
+    swarm.says(&format!("export DOCKER_HOST=$HOST2; {recover}; docker exec db.1 cat /data/rows"), "friday");
+}

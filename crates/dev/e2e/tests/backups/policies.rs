@@ -1,0 +1,70 @@
+//! A volume keeps its policy whatever happens to its services, and the table says what is protected.
+
+use skep_e2e::Lab;
+
+use crate::backups::swarm::Swarm;
+use crate::deploy::project::{DEPLOY, Project, has};
+
+const SHOP: &str = r#"
+services:
+  db:
+    {image: busybox, command: sleep 1d, init: true, volumes: ["data:/data"]}
+  report:
+    image: busybox
+    command: touch /data/report
+    volumes: ["reports:/data"]
+    deploy: {labels: {skep.cron: "@yearly", skep.backup: "@monthly"}}
+volumes: {data: , reports: }
+"#;
+
+#[test]
+fn a_policy_outlasts_deploys_scaling_and_removal_until_it_is_ended_by_name() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
+    swarm.set_target("$PWD/target");
+    let shop = Project::new(&swarm, "shop", SHOP);
+    shop.deploy(0);
+    shop.sh("skep schedule run shop_report").ok();
+    swarm.await_status("shop_reports pending @monthly");
+    assert!(swarm.sh("skep backup status -q").ok().starts_with("shop_data"), "unprotected data comes first");
+
+    swarm.change("docker service update -d --label-add skep.backup=@yearly --label-add skep.volume.standby=1h shop_db");
+    swarm.await_status("shop_data pending @yearly");
+    swarm.sh("skep backup policy shop_data --schedule off").fails("the label skep.backup of shop_db");
+    has(&shop.deploy(0), &["keep their schedule", "keep their standby"]);
+    swarm.change("docker service scale -d shop_db=2");
+    // The job's volume has another schedule, and goes along all the same.
+    swarm.sh("skep backup now shop_data").ok();
+    swarm.await_status("shop_reports protected @monthly");
+    swarm.says("skep backup ls --stack shop --format '{{.Moment}}' | uniq -c", "2 ");
+
+    swarm.sh("skep stack rm shop; skep backup now").ok();
+    swarm.await_status("shop_data protected @yearly");
+    let standby = "skep volume inspect shop_data --format '{{json .Standby}}'";
+    swarm.soon(standby, "ready");
+    swarm.sh("skep backup policy shop_data --schedule off --standby off").ok();
+    swarm.await_status("shop_data off ");
+    swarm.soon(standby, "null");
+}
+
+#[test]
+fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly");
+    swarm.create("db", "data", "--mount type=bind,src=$PWD,dst=/host busybox sleep 1d");
+    let job = "--name job --mode replicated-job --label skep.backup=off --mount src=data,dst=/data busybox true";
+    swarm.sh(&format!("docker service create -q --no-resolve-image {job}")).ok();
+    swarm.await_status("data pending @yearly");
+    swarm.says(
+        "curl -sS --unix-socket ${HOST1#unix://} http://skep/metrics",
+        r#"kind="folder",protection="unprotected"} 1"#,
+    );
+    swarm.says("skep backup status", "It has no home. The label skep.volume.folders=");
+    swarm.sh("docker service rm job; skep settings set alerts.delay=1s; skep backup target set $PWD/target --schedule off").ok();
+    swarm.soon("skep alert ls", "backup-unscheduled");
+    swarm.sh("skep backup policy data --schedule @yearly").ok();
+    swarm.soon("skep alert ls | grep -c backup", "0");
+
+    let misspelt = SHOP.replace("{data: ,", "{data: {labels: {skep.bakup: '@daily'}},");
+    Project::new(&swarm, "shop", &misspelt).sh(DEPLOY).fails("the nearest known one is skep.backup");
+    swarm.sh("docker volume create --label skep.bakup=@daily other").fails("unknown label");
+}

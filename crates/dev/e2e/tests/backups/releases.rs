@@ -1,0 +1,76 @@
+//! A release is undone with its data.
+
+use skep_e2e::Lab;
+
+use crate::backups::swarm::Swarm;
+use crate::deploy::project::{DEPLOY, Project, has};
+
+const SHOP: &str = r#"
+services:
+  migrate:
+    {image: busybox, command: "sh -c 'echo schema v1 >>/data/rows'", volumes: ["data:/data"]}
+  app:
+    image: busybox
+    init: true
+    command: sh -c 'echo start v1 >>/data/rows; exec sleep 1d'
+    volumes: ["data:/data"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+volumes: {data: }
+"#;
+
+#[test]
+fn a_rollback_with_data_returns_to_the_rows_before_the_migration_and_sets_later_ones_aside() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly --keep last=1");
+    let shop = Project::new(&swarm, "shop", SHOP);
+    shop.deploy(0);
+    shop.inside("app", "echo early order >>/data/rows");
+    shop.edit("compose.yaml", "v1", "v2");
+    shop.deploy(0);
+    shop.inside("app", "echo late order >>/data/rows");
+    // Retention must leave the deploy's snapshot.
+    swarm.sh("skep backup now; skep backup now").ok();
+    swarm.await_idle();
+
+    has(&shop.exits(1, "skep stack rollback shop --with-data"), &["before revision 2", "set aside", "--force"]);
+    shop.exits(0, "skep stack rollback shop --with-data --force");
+    assert_eq!(shop.inside("app", "cat /data/rows"), "schema v1\nstart v1\nearly order\nstart v1");
+    shop.deploy(0);
+    assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");
+    swarm.sh("skep volume undo shop_data").ok();
+    swarm.soon("docker exec shop_app.1 cat /data/rows", "late order");
+}
+
+#[test]
+fn no_migration_runs_without_its_backup_unless_the_user_says_so() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly");
+    let shop = Project::new(&swarm, "shop", SHOP);
+    shop.deploy(0);
+    shop.edit("compose.yaml", "v1", "v2");
+    has(&shop.exits(3, &format!("mv ../target ../lost; {DEPLOY}")), &["the backup of shop_data", "--no-backup"]);
+    assert_eq!(shop.inside("app", "cat /data/rows"), "schema v1\nstart v1");
+    shop.exits(0, &format!("{DEPLOY} --no-backup"));
+    shop.sh("skep stack rollback shop --with-data --force").fails("no later deploy has taken a backup");
+}
+
+#[test]
+fn the_newer_release_does_not_start_on_the_old_data_when_the_rollback_fails() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly");
+    // The first release of `gate` starts only once on its data.
+    let gate =
+        "  gate: {image: busybox, command: \"sh -ec 'mkdir /data/v1; sleep 1d'\", volumes: ['data:/data'], init: true,
+         healthcheck: {test: sleep 1, interval: 1s}}\n  app:";
+    let compose =
+        SHOP.replace("  app:", gate).replace("depends_on: {", "depends_on: {gate: {condition: service_healthy}, ");
+    let shop = Project::new(&swarm, "shop", &compose);
+    shop.deploy(0);
+    shop.edit("compose.yaml", "v1", "v2");
+    shop.deploy(0);
+    has(&shop.exits(4, "skep stack rollback shop --with-data --force"), &["shop_data has its old data"]);
+    swarm.soon("skep service explain shop_app", "has the data of an earlier release");
+    assert_eq!(std::fs::read_to_string(swarm.data(1, "shop_data").join("rows")).unwrap(), "schema v1\nstart v1\n");
+    shop.deploy(0);
+    assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");
+}

@@ -1,0 +1,38 @@
+//! A backup target that release 0.2.0 has written.
+
+use skep_e2e::{LATER, Lab, eventually};
+
+use crate::backups::swarm::Swarm;
+use crate::released::hosts::{SECOND, Upgrade, is_converted, new_program, released};
+
+#[test]
+fn the_repositories_of_a_release_are_recovered_restored_and_continued() {
+    let Some((hosts, lab)) = Upgrade::with_size(SECOND, 1, 0) else { return };
+    let Some(mut swarm) = Swarm::of(lab) else { return };
+    swarm.export("OLD", &released(SECOND).to_string_lossy());
+    swarm.create("db", "data", "--label 'skep.backup=0 0 29 2 *' busybox sleep 1d");
+    swarm.sh("docker exec $(docker ps -q) sh -c 'echo monday >/data/rows'").ok();
+    swarm.sh("$OLD backup-target set $PWD/target --keep last=2 >key; $OLD volume backup data").ok();
+    swarm.await_upkeep("data");
+
+    // That release saved no images.
+    let spare = Lab::hosts(1);
+    spare.give_busybox();
+    let recover =
+        format!("skep backup recover $PWD/target --recovery-key-file key --advertise-addr {}", spare.address(1));
+    swarm.says(
+        &format!("export DOCKER_HOST=unix://{}; {recover}; docker exec db.1 cat /data/rows", spare.socket(1)),
+        "monday",
+    );
+
+    hosts.install(&swarm.lab, 1, &new_program());
+    eventually(LATER, "the swarm is converted", || is_converted(&swarm.lab, 1));
+    swarm.await_status("data protected 0 0 29 2 *");
+    let old = swarm.snapshots("data").remove(0);
+    swarm
+        .soon("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now; skep backup cat data rows", "friday");
+    swarm.sh(&format!("skep backup restore --force data --snapshot {old}")).ok();
+    swarm.soon("docker exec db.1 cat /data/rows", "monday");
+    swarm.await_idle();
+    assert!(swarm.restic("--no-lock --repo $PWD/target", "data", "check --read-data").contains("no errors were found"));
+}

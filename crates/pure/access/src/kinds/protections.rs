@@ -1,0 +1,96 @@
+//! Changes the policy of one volume by its name, whether or not a service uses it.
+
+use std::sync::Arc;
+
+use skep_model::Labels;
+use skep_model::backup::policy::{KEEP_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
+use skep_model::backup::{Off, Policy, Protection, TargetSlot};
+use skep_model::service::{Service, ServiceSpec};
+use skep_store::View;
+
+use super::volumes::{cannot, find};
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::intent::ProtectionWish;
+use crate::request::Request;
+use crate::volume_use::{policy_labels, written_mounts};
+
+pub(crate) fn set(request: &Request<'_>, wish: &ProtectionWish) -> Result<Admitted> {
+    let view = request.view;
+    let name = &wish.volume;
+    request.authorize(|operator| operator.may_back_up([name.clone()].into()).map(drop))?;
+    find(view, name)?;
+    if !view.has_full_backups() {
+        return Err(cannot("change the policy of", name, "a host runs an older release of skep; upgrade it first"));
+    }
+    let given = [(SCHEDULE_LABEL, &wish.schedule), (KEEP_LABEL, &wish.retention), (STANDBY_LABEL, &wish.standby)];
+    let mut labels = Labels::new();
+    for (key, value) in given.into_iter().filter(|(_, value)| !value.is_empty()) {
+        check_has_no_label(view, name, key)?;
+        labels.extend((value != "default" || key == STANDBY_LABEL).then(|| (key.to_owned(), value.clone())));
+    }
+    let asked = Policy::of(&labels, &Labels::new()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    let mut policy = view.protection(name).cloned().unwrap_or_default();
+    if !wish.schedule.is_empty() {
+        policy.schedule = asked.schedule;
+        policy.off = asked.is_off.then_some(Off::UntilScheduled);
+    }
+    if !wish.retention.is_empty() {
+        policy.retention = asked.retention;
+    }
+    if !wish.standby.is_empty() {
+        policy.standby = asked.standby;
+        policy.promote_within = None;
+    }
+    let sentence = describe(view, name, &policy);
+    Ok(request.admit_as("volume.policy", name, vec![view.protect(name, policy)]).warning([sentence]))
+}
+
+/// The leader would put the label's value back at once.
+fn check_has_no_label(view: &View, name: &str, key: &str) -> Result<()> {
+    let has_label = |service: &&Arc<Service>| {
+        let mut mounts = written_mounts(view, service).into_iter().filter(|mount| mount.name == name);
+        mounts.any(|mount| mount.labels.contains_key(key) || service.spec.labels.contains_key(key))
+    };
+    match view.services().find(has_label) {
+        Some(service) => Err(cannot(
+            "change the policy of",
+            name,
+            &format!(
+                "the label {key} of {} or of its mount decides that; change or remove the label first",
+                service.spec.name
+            ),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn describe(view: &View, name: &str, policy: &Protection) -> String {
+    let target = view.backup_target(TargetSlot::First).map(|stored| stored.spec);
+    let backups = match (policy.schedule_with(target.and_then(|target| target.schedule.as_ref())), target) {
+        (None, _) => "no scheduled backups".to_owned(),
+        (Some(schedule), None) => format!("the schedule {schedule}, but no backups until the swarm has a target"),
+        (Some(schedule), Some(target)) => {
+            format!("backups {schedule} that keep {}", policy.retention.unwrap_or(target.retention))
+        }
+    };
+    let standby = policy.standby.map(|every| format!("a standby every {}", skep_model::time::in_words(every)));
+    format!("{name} has {backups}, and {}.", standby.as_deref().unwrap_or("no standby"))
+}
+
+/// Returns a warning for each policy whose label this spec drops, since the policy stays.
+pub(super) fn warn_of_kept(view: &View, spec: &ServiceSpec) -> Vec<String> {
+    let Some(live) = view.service_named(&spec.name).filter(|_| view.has_full_backups()) else { return Vec::new() };
+    let (before, after) = (policy_labels(&live.spec), policy_labels(spec));
+    let is_dropped = |key: &str| {
+        before.iter().any(|(_, own, value)| *own == key && *value != "off")
+            && after.iter().all(|(_, own, _)| *own != key)
+    };
+    let dropped =
+        [(SCHEDULE_LABEL, "schedule"), (STANDBY_LABEL, "standby")].into_iter().filter(|(key, _)| is_dropped(key));
+    Vec::from_iter(dropped.map(|(key, noun)| {
+        format!(
+            "its volumes keep their {noun} without the label {key}; `skep backup policy VOLUME --{noun} off` ends it"
+        )
+    }))
+}

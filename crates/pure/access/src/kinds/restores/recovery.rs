@@ -1,0 +1,131 @@
+//! Chooses the snapshots with which a lost swarm comes back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::backup::{Lineage, Restoration, Snapshot, dependable};
+use skep_model::size::format_bytes;
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_store::View;
+
+use super::choose::Catalog;
+use super::source::in_place;
+use crate::facts::Listing;
+use crate::kinds::backups::list;
+
+/// Time after a state in which snapshots of volumes belong to it. They get their moment after their upload.
+const SAME_BACKUP: Duration = Duration::from_mins(30);
+
+/// A snapshot of a swarm's state.
+pub struct StateChoice {
+    pub snapshot: Snapshot,
+    /// Later snapshots of volumes belong to a later state. `None` for the last.
+    pub until: Option<Timestamp>,
+    pub notes: Vec<String>,
+}
+
+impl StateChoice {
+    /// `id` and `swarm` are beginnings, or empty. A swarm is only chosen by itself if it is alone, or if it has
+    /// replaced all others.
+    pub fn of(listing: &Listing, id: &str, swarm: &str, now: Timestamp) -> Result<Self, String> {
+        let all = dependable(&listing.snapshots, now);
+        let notes = Vec::from_iter(listing.trouble().into_iter().chain(listing.misdated(now)));
+        let mut found = Vec::from_iter(listing.snapshots.iter().filter(|it| it.id.starts_with(id)));
+        if id.is_empty() {
+            let mut seen = BTreeSet::new();
+            found = all.iter().copied().filter(|it| seen.insert(&it.details.swarm)).collect();
+            let is_replaced = |last: &Snapshot| {
+                let first_of_heirs = all.iter().rfind(|it| it.details.ancestors.contains(&last.details.swarm));
+                first_of_heirs.is_some_and(|first| first.moment > last.moment)
+            };
+            found.retain(|last| !swarm.is_empty() || !is_replaced(last));
+        }
+        found.retain(|it| it.details.swarm.starts_with(swarm));
+        let describe =
+            |it: &&Snapshot| format!("{:.8} (host {}, {})", it.details.swarm, it.host, it.moment.whole_seconds());
+        let snapshot = match found[..] {
+            [only] => only.clone(),
+            [] if listing.snapshots.is_empty() => return Err(
+                "it has no snapshot of a swarm's state; create a swarm, set this target with its recovery key, and \
+                 restore the volumes"
+                    .to_owned(),
+            ),
+            [] => return Err(format!("it has no such snapshot of a swarm's state. {}", notes.join(" "))),
+            _ if id.is_empty() => {
+                return Err(format!(
+                    "several swarms back up there; choose one with --from-swarm: {}",
+                    list(found.iter().map(describe))
+                ));
+            }
+            _ => return Err(format!("the ids of several snapshots begin with {id}; give more of it")),
+        };
+        let next = all.iter().rfind(|it| it.details.swarm == snapshot.details.swarm && it.moment > snapshot.moment);
+
+        let until = next.map(|next| next.moment.min(snapshot.moment.plus(SAME_BACKUP)));
+        Ok(Self { snapshot, until, notes })
+    }
+}
+
+/// The snapshots of a lost swarm's volumes. Each gets its newest, as `skep backup status` has said.
+#[derive(Default)]
+pub struct RecoveryChoice {
+    /// The volumes of one task come back together or not at all.
+    pub groups: Vec<BTreeMap<String, Restoration>>,
+    /// Volumes that were left out of backups on purpose, and have none.
+    pub empty: BTreeSet<String>,
+    pub plan: Vec<String>,
+    pub missing: Vec<String>,
+}
+
+impl RecoveryChoice {
+    pub fn of(view: &View, listings: &[Listing], lineage: &Lineage, now: Timestamp) -> Self {
+        let catalog = Catalog::new(listings, lineage.clone(), now);
+        let mut open =
+            BTreeSet::from_iter(view.all::<Volume>().filter(|it| it.status.home.node().is_some()).map(|it| it.name));
+        // The newest first, so that the old snapshot of a former companion holds no volume back.
+        let mut choices = Vec::from_iter(open.iter().map(|name| (*name, catalog.in_place(name, ""))));
+        choices
+            .sort_by_key(|(name, choice)| std::cmp::Reverse(choice.as_ref().ok().map(|it| it.snapshots[name].moment)));
+        let is_off = crate::volume_use::left_out_of_backups(view);
+        let mut chosen = Self::default();
+        for (name, choice) in choices {
+            let is_saved =
+                listings.iter().any(|it| it.name == name && (it.problem.is_some() || !it.snapshots.is_empty()));
+            let is_folder = view.get::<Volume>(name).is_some_and(|it| it.spec.labels.contains_key(FOLDER_LABEL));
+            if is_off.contains(name) && !is_saved && !is_folder {
+                chosen.plan.push(format!("{name} starts empty, because its backups were switched off."));
+                chosen.empty.insert(name.to_owned());
+            } else if open.contains(name) {
+                let group = choice.and_then(|choice| {
+                    chosen.plan.extend(choice.notes);
+                    let wanted = choice.snapshots.into_iter().filter(|(name, _)| open.contains(name));
+                    wanted
+                        .map(|(name, snapshot)| Ok((name.to_owned(), in_place(view, name, snapshot, "", None)?)))
+                        .collect()
+                });
+                match group {
+                    Ok(group) => chosen.add(group, &mut open),
+                    Err(reason) => chosen.missing.push(format!("The volume {name} cannot come back: {reason}.")),
+                }
+            }
+        }
+        chosen
+    }
+
+    fn add(&mut self, mut group: BTreeMap<String, Restoration>, open: &mut BTreeSet<&str>) {
+        for (name, Restoration { snapshot, folder, .. }) in &mut group {
+            // With this list in every step, the record would grow with the square of the volumes.
+            snapshot.details.stack_volumes.clear();
+            open.remove(name.as_str());
+            let (size, moment) = (format_bytes(snapshot.bytes), snapshot.moment.whole_seconds());
+            self.plan.push(format!(
+                "{} is snapshot {} ({size}), from {moment}.",
+                folder.as_ref().unwrap_or(name),
+                snapshot.short_id()
+            ));
+        }
+        self.groups.push(group);
+    }
+}

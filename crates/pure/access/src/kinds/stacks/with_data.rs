@@ -1,0 +1,79 @@
+//! Finds the data to which a rollback returns: the backup that a later deploy took of the revision's data (ADR 0043).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::backup::{ReleaseBackup, Restoration, TargetSlot};
+use skep_model::stack::{Content, DataStep, Outcome, Revision, Stack};
+use skep_store::View;
+
+use crate::denied::{Denied, Result};
+use crate::kinds::backups::list;
+use crate::kinds::restores::{check_restorable, consequences, in_place};
+use crate::request::Request;
+use crate::volume_use::written_mounts;
+
+/// Returns the volumes' snapshots, and sentences on the writes that are set aside.
+pub(super) fn restorations(
+    request: &Request<'_>,
+    target: &Revision,
+) -> Result<(BTreeMap<String, Restoration>, Vec<String>)> {
+    let (view, stack, number) = (request.view, &target.stack, target.number);
+    request.authorize(|_| Err("restoring data needs the role admin".to_owned()))?;
+    let refuse = |reason: String| {
+        Denied::BadRequest(format!("cannot return {stack} to the data of revision {number}: {reason}"))
+    };
+    let (before, release) = find(view, target).ok_or_else(|| {
+        refuse(format!(
+            "no later deploy has taken a backup of it. Roll back without --with-data, and choose a snapshot with `skep \
+         backup restore --stack {stack}`"
+        ))
+    })?;
+    let mut volumes = BTreeMap::new();
+    for (name, snapshot) in &release.snapshots {
+        let source =
+            check_restorable(view, name).and_then(|()| in_place(view, name, snapshot, "", Some(&target.content)));
+        volumes.insert(name.clone(), source.map_err(|reason| refuse(format!("{name}: {reason}")))?);
+    }
+    let mut sentences = vec![format!("The data returns to the backup before revision {before}.")];
+    sentences.extend(consequences(view, &volumes, None, request.facts.now));
+    sentences.push("`skep volume undo VOLUME` brings those writes back.".to_owned());
+    let written = view.services_of(stack).flat_map(|service| written_mounts(view, service)).map(|mount| mount.name);
+    let others = BTreeSet::from_iter(written.filter(|name| !volumes.contains_key(name)));
+    sentences.extend(
+        (!others.is_empty()).then(|| format!("That backup lacks {}, whose data stays as it is.", list(others))),
+    );
+    Ok((volumes, sentences))
+}
+
+/// Returns the last backup that surely has data in the revision's form, and the revision that it came before.
+fn find<'a>(view: &'a View, target: &Revision) -> Option<(u64, &'a ReleaseBackup)> {
+    let since = view.backup_target(TargetSlot::First)?.meta.created_at;
+    let ended = &view.get::<Stack>(&target.stack)?.status.ended;
+    let old_spec = |name: &str| target.content.services.get(name).map(|entry| &entry.spec);
+    let mut found = None;
+    // A revision that was removed since may have changed the data.
+    for later in (target.number + 1..).map_while(|number| view.revision(&target.stack, number)) {
+        let release = view.get::<ReleaseBackup>(&Revision::key(&later.stack, later.number)).map(|stored| stored.spec);
+        found = release.filter(|it| it.target_since == since).map(|it| (later.number, it)).or(found);
+        let has_left_data = match ended.get(&later.number).map(|ended| &ended.outcome) {
+            Some(Outcome::TakenBack { migrations, .. }) => migrations.is_empty() && !later.takes_back_writers,
+            // It never got past its backup.
+            Some(Outcome::Superseded | Outcome::Interrupted) => {
+                release.is_none() && later.data_step == DataStep::BackUp
+            }
+            _ => false,
+        };
+        if !has_left_data && later.content.data_changer(old_spec).is_some() {
+            break;
+        }
+    }
+    found
+}
+
+/// Leaves out the migrations whose work the old data lacks, so that the next deploy runs them again.
+pub(super) fn drop_migrations(old: &Content, content: &mut Content) {
+    let has_run = |name: &String| old.is_migration(name) && old.services[name].spec != content.services[name].spec;
+    let dropped = BTreeSet::from_iter(content.services.keys().filter(|name| has_run(name)).cloned());
+    content.services.retain(|name, _| !dropped.contains(name));
+    content.services.values_mut().for_each(|entry| entry.gates.retain(|gate| !dropped.contains(&gate.service)));
+}

@@ -1,0 +1,102 @@
+//! The backup before a deploy that can change data, and the restore of a rollback with data (ADR 0043).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::backup::{BackupRun, JobResult, ReleaseBackup, TargetSlot, Work};
+use skep_model::id::base36_25;
+use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack};
+use skep_model::task::TaskState;
+use skep_store::{Change, View};
+
+use super::lookup::service_of;
+use super::{Next, enter};
+use crate::ctx::IdSource;
+use crate::held::{is_of_other, returning_to};
+use crate::plan::Plan;
+use crate::volumes::protected_volumes;
+
+/// Begins the revision's work on the data. Returns `None` if it has none.
+pub(super) fn begin(
+    plan: &mut Plan,
+    view: &View,
+    wanted: &Revision,
+    rollout: &mut Rollout,
+    ids: &mut dyn IdSource,
+) -> Option<Next> {
+    let (run, phase): (_, fn(String) -> Phase) = match &wanted.data_step {
+        DataStep::Skip => return None,
+        DataStep::Restore(volumes) => {
+            (BackupRun::new(Work::Restore { volumes: volumes.clone(), node: None }, true), Phase::Restoring)
+        }
+        DataStep::BackUp => {
+            let work = Work::Backup(volumes_at_risk(view, wanted)?);
+            (BackupRun { is_extra: true, ..BackupRun::new(work, true) }, Phase::BackingUp)
+        }
+    };
+    let name = base36_25(ids.next_id());
+    plan.push(view.put(Resource::new(&name, run)));
+    *rollout = enter(wanted.number, phase(name), plan.now());
+    Some(Next::Wait)
+}
+
+fn volumes_at_risk(view: &View, wanted: &Revision) -> Option<BTreeSet<String>> {
+    view.backup_target(TargetSlot::First).filter(|_| view.has_full_backups() && !view.is_rehearsal())?;
+    wanted.content.data_changer(|name| Some(&service_of(view, &wanted.stack, name)?.spec))?;
+    Some(protected_volumes(view, &wanted.stack)).filter(|names| !names.is_empty())
+}
+
+/// Returns `None` once every volume has its result. The deploy does not wait for the swarm's state and images.
+pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str) -> Option<Next> {
+    let fail = |reason: String| Some(Next::Fail(Failure { service: String::new(), task: None, reason }));
+    let Some(run) = view.get::<BackupRun>(run) else {
+        return fail("the work on the stack's volumes was interrupted; try again".to_owned());
+    };
+    let names = run.spec.work.volumes();
+    if let Some((name, reason)) = run.status.failures.iter().find(|(name, _)| names.contains(name.as_str())) {
+        return fail(match run.spec.work.is_restore() {
+            true => format!("the restore of {name} failed: {reason}"),
+            false => format!(
+                "the backup of {name} before the deploy failed: {reason}. `skep deploy --no-backup` does without it"
+            ),
+        });
+    }
+    if !names.iter().all(|name| run.status.results.contains_key(*name)) {
+        return Some(Next::Wait);
+    }
+    let snapshots = BTreeMap::from_iter(names.into_iter().filter_map(|name| match &run.status.results[name] {
+        JobResult::Saved { snapshot, .. } => Some((name.to_owned(), snapshot.clone())),
+        JobResult::Restored | JobResult::Tidied { .. } => None,
+    }));
+    if !snapshots.is_empty() {
+        let key = Revision::key(&wanted.stack, wanted.number);
+
+        let release = ReleaseBackup { target_since: run.status.target_since, snapshots };
+        let owner = Owner::Resource(ResourceKey::of::<Revision>(&key));
+        plan.push(view.put(Resource::new(&key, release).owned_by(Some(owner))));
+    }
+    None
+}
+
+pub(super) fn replaced(revision: &Revision) -> Vec<String> {
+    let DataStep::Restore(volumes) = &revision.data_step else { return Vec::new() };
+    let describe = |name| format!("{name} has its old data: `skep volume undo {name}` brings the newer back.");
+    let waiting = "The tasks of the newer release wait for the next deploy or rollback.".to_owned();
+    volumes.keys().map(describe).chain([waiting]).collect()
+}
+
+/// Stops the tasks of the newer release, in the decision that puts the old data in place.
+pub(crate) fn stop_other_releases(plan: &mut Plan) {
+    if plan.view().all::<BackupRun>().next().is_none() {
+        return;
+    }
+    let view = plan.view().clone();
+    for revision in view.all::<Stack>().filter_map(|stack| returning_to(&view, stack.name)) {
+        let tasks = view.services_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));
+        for task in tasks.filter(|task| {
+            task.is_live() && task.status.state >= TaskState::Assigned && is_of_other(&view, revision, task)
+        }) {
+            plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown });
+        }
+    }
+}

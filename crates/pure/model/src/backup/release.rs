@@ -1,0 +1,18 @@
+//! The backup that a deploy takes before it can change data (ADR 0043).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Snapshot;
+use crate::Timestamp;
+
+/// The resource has the name of the deploy's revision, which owns it. Retention keeps its snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseBackup {
+    /// Creation time of the first target, which has the snapshots.
+    pub target_since: Timestamp,
+    /// By volume.
+    pub snapshots: BTreeMap<String, Snapshot>,
+}

@@ -1,0 +1,145 @@
+//! Lists all data of the swarm with what a loss of all hosts would cost now.
+
+use skep_access::{data_without_home, why_not_loadable};
+use skep_model::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};
+use skep_model::overview::{BackupRow, BackupStatus, DataRow};
+use skep_model::resource::Stored;
+use skep_model::time::in_words;
+use skep_model::volume::Volume;
+use skep_model::volume::claims::split_volume_name;
+use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::{STACK_LABEL, Timestamp};
+use skep_store::View;
+
+use crate::backups;
+use crate::rows::hostname;
+
+pub(crate) const REHEARSAL: &str = "This swarm is a rehearsal: it makes no backup, runs no schedule, follows no branch, \
+    sends no alert and orders no certificate. `skep backup end-rehearsal` makes it production.";
+/// The words of [`DataRow::protection`], the gravest first.
+const LEVELS: [&str; 5] = [UNPROTECTED, FAILING, "pending", "off", "protected"];
+const UNPROTECTED: &str = "unprotected";
+const FAILING: &str = "failing";
+const EVERYTHING: &str = "everything";
+
+pub fn status(view: &View, now: Timestamp) -> BackupStatus {
+    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+    let mut data = Vec::from_iter(homed.map(|volume| of_volume(view, &volume, now)));
+    data.extend(of_state(view, now));
+    data.extend(data_without_home(view).into_iter().map(|found| DataRow {
+        node: Vec::from_iter(found.hosts).join(", "),
+        stack: found.stack,
+        ..unsaved(&found.name, found.kind, found.advice)
+    }));
+    data.sort_by_cached_key(|row| (LEVELS.iter().position(|level| *level == row.protection), row.name.clone()));
+
+    let mut notes = Vec::from_iter(view.is_rehearsal().then(|| REHEARSAL.to_owned()));
+    if view.backup_target(TargetSlot::First).is_none() {
+        notes.push(
+            "The swarm has no backup target: `skep backup target set URL --schedule @daily` sets one.".to_owned(),
+        );
+    }
+    for slot in TargetSlot::BOTH {
+        let is_append_only = view.backup_history(slot, SWARM_STATE).is_some_and(|history| history.is_append_only);
+        let target = view.backup_target(slot).filter(|_| is_append_only);
+        notes.extend(
+            target.map(|it| format!("The keys for {} cannot delete, so all its snapshots stay.", it.spec.target)),
+        );
+    }
+    BackupStatus { rehearsal: view.is_rehearsal(), data, notes }
+}
+
+fn unsaved(name: &str, kind: &str, note: String) -> DataRow {
+    DataRow {
+        name: name.to_owned(),
+        kind: kind.to_owned(),
+        protection: UNPROTECTED.to_owned(),
+        would_lose: EVERYTHING.to_owned(),
+        note,
+        ..DataRow::default()
+    }
+}
+
+/// Describes one repository. `is_taken_along` says that the schedule of another saves it, too.
+fn saved(view: &View, name: &str, kind: &str, is_taken_along: bool, now: Timestamp) -> DataRow {
+    let [first, second] = TargetSlot::BOTH.map(|slot| backups::row(view, slot, name, now).unwrap_or_default());
+    let is_scheduled = is_taken_along || !first.schedule.is_empty();
+    let has_target = view.backup_target(TargetSlot::First).is_some();
+    let (protection, note) = if view.protection(name).is_some_and(|policy| policy.off.is_some()) {
+        ("off", String::new())
+    } else if !has_target || view.is_rehearsal() {
+        (UNPROTECTED, String::new())
+    } else if !is_scheduled && !first.failing {
+        (UNPROTECTED, "It has no schedule: `skep backup target set URL --schedule @daily` gives one to all.".to_owned())
+    } else if first.failing {
+        (if is_scheduled { FAILING } else { UNPROTECTED }, first.summary.clone())
+    } else if second.failing {
+        (FAILING, format!("In the second target: {}", second.summary))
+    } else if first.last_good.is_none() {
+        ("pending", "It has no backup yet: `skep backup now` makes one.".to_owned())
+    } else {
+        ("protected", String::new())
+    };
+    let moment = |row: &BackupRow| row.last_good.as_ref().map(|last| last.moment.clone()).unwrap_or_default();
+    let age = last_good(view, name).filter(|_| first.last_good.is_some()).map(|last| now.since(last.moment));
+    DataRow {
+        protection: protection.to_owned(),
+        last_backup: moment(&first),
+        second_backup: moment(&second),
+        would_lose: age.map_or_else(|| EVERYTHING.to_owned(), |age| format!("the last {}", in_words(age))),
+        schedule: first.schedule,
+        tried_at: first.tried_at,
+        ..unsaved(name, kind, note)
+    }
+}
+
+fn last_good<'a>(view: &'a View, name: &str) -> Option<&'a Snapshot> {
+    view.backup_history(TargetSlot::First, name)?.last_good.as_ref()
+}
+
+fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRow {
+    let name = volume.name;
+    let folder = volume.spec.labels.get(FOLDER_LABEL);
+    let kind = match (folder, split_volume_name(name)) {
+        (Some(_), _) => "folder",
+        (None, Some(_)) => "claim",
+        (None, None) => "volume",
+    };
+    let mut row = saved(view, name, kind, false, now);
+    row.stack = volume.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default();
+    row.node = volume.status.home.node().map(|home| hostname(view, home)).unwrap_or_default();
+    let Some(last) = last_good(view, name).filter(|_| row.protection == "protected") else { return row };
+    let is_behind = |other: &&String| {
+        view.backup_history(TargetSlot::First, other).is_some()
+            && last_good(view, other).is_none_or(|it| it.moment < last.moment)
+    };
+    if last.is_hollow() {
+        FAILING.clone_into(&mut row.protection);
+        EVERYTHING.clone_into(&mut row.would_lose);
+        "Its last backup holds nothing: `skep backup now` makes another.".clone_into(&mut row.note);
+    } else if let Some(other) = last.details.companions.iter().find(is_behind) {
+        FAILING.clone_into(&mut row.protection);
+        row.would_lose = saved(view, other, kind, false, now).would_lose;
+        row.note = format!("It comes back only together with {other}, whose backup is older.");
+    } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name)).flatten() {
+        FAILING.clone_into(&mut row.protection);
+        row.note = format!("Its dump would not come back by itself, because {reason}.");
+    }
+    row
+}
+
+/// The swarm's state, and the images that only the nodes have.
+fn of_state(view: &View, now: Timestamp) -> Vec<DataRow> {
+    let is_taken_along = view.all::<BackupHistory>().any(|history| history.spec.schedule.is_some());
+    let state = saved(view, SWARM_STATE, "state", is_taken_along, now);
+    let details = last_good(view, SWARM_STATE).map(|last| &last.details);
+    let mut rows = Vec::new();
+    if let Some(details) = details.filter(|details| !details.images.is_empty()) {
+        let name = format!("{IMAGES} ({})", details.images.len());
+        rows.push(DataRow { name, kind: "image".to_owned(), note: String::new(), ..state.clone() });
+    }
+    let lacking = details.into_iter().flat_map(|details| &details.unsaved_images);
+    rows.extend(lacking.map(|(name, reason)| unsaved(name, "image", format!("It could not be saved: {reason}."))));
+    rows.push(state);
+    rows
+}

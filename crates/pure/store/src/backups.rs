@@ -1,0 +1,62 @@
+//! Finds the swarm's backup targets, its histories in them, and its name there.
+
+use skep_model::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
+use skep_model::resource::{ONLY, Owner, Resource, ResourceKey, Stored};
+use skep_model::volume::Volume;
+
+use crate::{Change, Format, View};
+
+impl View {
+    pub fn backup_target(&self, slot: TargetSlot) -> Option<Stored<'_, BackupTarget>> {
+        self.get(slot.resource_name())
+    }
+
+    pub fn backup_history(&self, slot: TargetSlot, volume: &str) -> Option<&BackupHistory> {
+        self.get::<BackupHistory>(&slot.history_name(volume)).map(|stored| stored.spec)
+    }
+
+    pub fn protection(&self, volume: &str) -> Option<&Protection> {
+        self.get::<Protection>(volume).map(|stored| stored.spec)
+    }
+
+    /// Returns the change that stores the policy of a volume, which must have a record.
+    pub fn protect(&self, volume: &str, protection: Protection) -> Change {
+        let owner = Owner::Resource(ResourceKey::of::<Volume>(volume));
+        self.put(Resource::new(volume, protection).owned_by(Some(owner)))
+    }
+
+    /// Whether the state can hold policies, folders' backups and all else of ADR 0043.
+    pub fn has_full_backups(&self) -> bool {
+        self.format() >= Format::THIRD
+    }
+
+    pub fn recovery(&self) -> Option<&Recovery> {
+        self.get::<Recovery>(ONLY).map(|stored| stored.spec)
+    }
+
+    pub fn is_rehearsal(&self) -> bool {
+        self.recovery().is_some_and(|recovery| recovery.is_rehearsal)
+    }
+
+    /// Whether a recovery has yet to bring back the images and the data.
+    pub fn is_recovering(&self) -> bool {
+        self.recovery().is_some_and(|recovery| recovery.holds_tasks)
+    }
+
+    /// Whether a volume's data is still on a host that a recovery has removed.
+    pub fn awaits_recovery(&self, volume: &str) -> bool {
+        self.get::<Volume>(volume).and_then(|it| it.status.home.node()).is_some_and(|home| self.node(home).is_none())
+    }
+
+    /// Whether the swarm starts nothing by itself that the outside could see.
+    pub fn is_passive(&self) -> bool {
+        self.is_rehearsal() || self.is_recovering()
+    }
+
+    pub fn lineage(&self) -> Lineage {
+        match self.recovery() {
+            Some(recovery) => recovery.lineage.clone(),
+            None => Lineage::of(self.cluster().map_or("", |cluster| cluster.id.as_str())),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Loads a dump into the database that the leader has started for it, and takes that database's files (ADR 0043).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use skep_agent::spec::LABEL_SERVICE_NAME;
+use skep_engine::container::{ContainerRecord, ListOptions, Status, StopOptions};
+use skep_model::backup::{Load, Loader};
+use skep_model::error::sentence;
+use skep_os::blocking;
+use tokio::time::{Instant, sleep};
+
+use super::work::{Result, Work};
+
+const CHECK_PERIOD: Duration = Duration::from_millis(200);
+/// It covers a pull of the image.
+const START_TIME: Duration = Duration::from_mins(15);
+/// Time for a new database to open a port: if its image exposes one, and otherwise.
+const SETUP_TIME: Duration = Duration::from_mins(5);
+const SETUP_TIME_WITHOUT_PORT: Duration = Duration::from_secs(15);
+/// A database writes all that it has loaded when it stops.
+const STOP_SECONDS: i64 = 120;
+
+/// Levels of folders in which a link to another volume is looked for, as in `18/docker/pg_wal`.
+const LINK_DEPTH: usize = 3;
+
+impl Work {
+    /// Creates `data` with the files of a database that has loaded the dump. `key` is that of the restored copy.
+    pub(super) async fn load_dump(&self, dump: &Path, load: &Load, key: &str, data: &Path) -> Result<()> {
+        let loader = self.ready_loader(&Loader::service_name(key)).await?;
+        let input = tokio::fs::File::open(dump).await.map_err(|error| format!("cannot read the dump: {error}"))?;
+        let fed = self.engine.feed_command(loader.id.as_str(), &load.command, input).await;
+        fed.map_err(|error| {
+            format!("the dump was not loaded: {}", sentence(&error).replacen("the hook", "its command", 1))
+        })?;
+
+        let mount = loader.mounts.iter().find(|mount| Path::new(&mount.destination) == Path::new(&load.mount_point));
+        let volume =
+            self.engine.volumes().inspect(&mount.ok_or("the database that loads the dump has no volume")?.name);
+        let volume = volume.map_err(|error| sentence(&error))?.mountpoint;
+        let others = loader.mounts.iter().filter(|other| other.kind == "volume" && Some(*other) != mount);
+        if let Some(other) = others.map(|other| &other.destination).find(|other| links_into(&volume, other, LINK_DEPTH))
+        {
+            return Err(format!(
+                "the database keeps a part of its files in {other}, but a dump fills one volume; load it by hand \
+                 from `skep backup cat`, and remove the hook so that both volumes are saved together"
+            ));
+        }
+        // The volume ends with its task. The mount follows the rename, so the database still stops on these files.
+        let scratch = self.scratch_folder().await?;
+        let failed = |error: io::Error| format!("cannot take the files of the loaded database: {error}");
+        fs::rename(&volume, scratch.data()).and_then(|()| fs::create_dir(&volume)).map_err(failed)?;
+        let is_server = listens(loader.state.pid);
+        let options = StopOptions { timeout_secs: is_server.then_some(STOP_SECONDS), ..StopOptions::default() };
+        self.engine.stop(loader.id.as_str(), options).await.map_err(|error| sentence(&error))?;
+        let place = PathBuf::from_iter(data.join(&load.subpath).components());
+        blocking(move || skep_engine::volume::move_files(&scratch.data(), &place)).await.map_err(failed)
+    }
+
+    /// The usual images set a new database up behind a closed port, and restart it. A load must not begin before.
+    async fn ready_loader(&self, service: &str) -> Result<Arc<ContainerRecord>> {
+        let began = Instant::now();
+        while began.elapsed() < START_TIME {
+            let mut all = self.engine.list(ListOptions { all: true }).into_iter();
+            let found = all.find(|it| {
+                it.task.is_some() && it.config.labels.get(LABEL_SERVICE_NAME).is_some_and(|name| name == service)
+            });
+            match found {
+                Some(loader) if loader.state.status == Status::Running => {
+                    let patience =
+                        if loader.config.exposed_ports.is_empty() { SETUP_TIME_WITHOUT_PORT } else { SETUP_TIME };
+                    if listens(loader.state.pid) || crate::clock::now().since(loader.state.started_at) > patience {
+                        return Ok(loader);
+                    }
+                }
+                Some(loader) if loader.state.status == Status::Exited => {
+                    let code = loader.state.exit_code;
+                    return Err(format!(
+                        "the database does not start on an empty volume without a network: it exited with code {code}"
+                    ));
+                }
+                Some(_) | None => {}
+            }
+            sleep(CHECK_PERIOD).await;
+        }
+        Err("the database that loads the dump did not start; check that this node is active".to_owned())
+    }
+}
+
+/// Whether a TCP port is open in the process's network namespace.
+fn listens(pid: i32) -> bool {
+    const STATE_FIELD: usize = 3;
+    const LISTENING: &str = "0A";
+    let tables = ["tcp", "tcp6"].map(|name| skep_os::file::text_or_empty(format!("/proc/{pid}/net/{name}")));
+    tables
+        .iter()
+        .flat_map(|table| table.lines())
+        .any(|line| line.split_whitespace().nth(STATE_FIELD) == Some(LISTENING))
+}
+
+fn links_into(folder: &Path, mount_point: &str, depth: usize) -> bool {
+    depth > 0
+        && fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| match fs::read_link(entry.path()) {
+            Ok(target) => target.starts_with(mount_point) && target.extension().is_none_or(|it| it != "sock"),
+            Err(_) => links_into(&entry.path(), mount_point, depth - 1),
+        })
+}

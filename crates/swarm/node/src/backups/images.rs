@@ -1,0 +1,180 @@
+//! Saves the images that only the nodes have, with each backup of the swarm's state, and loads them again (ADR 0043).
+//!
+//! Each image is one snapshot, which every later state names for as long as a service uses the image.
+
+use std::collections::BTreeSet;
+
+use skep_backup::{Action, Backup, Outcome, Repository, Source};
+use skep_control::stacks::images_in_use;
+use skep_image::{ImageId, ProgressSender};
+use skep_model::backup::{
+    BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SWARM_STATE, SavedImage, Snapshot, TargetSlot,
+};
+use skep_model::images::pin_of;
+use skep_store::View;
+use tokio_util::io::ReaderStream;
+
+use super::process::{CANCELLED, Input, UNEXPECTED};
+use super::restore::only_file;
+use super::work::{Result, Work};
+use crate::sharing::only_on_nodes;
+
+const ARCHIVE_FILE: &str = "image.tar";
+const READ_BYTES: usize = 256 << 10;
+
+impl Work {
+    /// Only managers have these jobs, and they know the key.
+    fn recovery_key(&self) -> Result<RecoveryKey> {
+        let view =
+            self.member.upgrade().and_then(|member| member.manager()).ok_or("this node is no longer a manager")?.view();
+        let mut keys = view.all::<BackupTarget>().map(|target| &target.spec.key);
+        let key = keys.find(|key| key.restic_password(self.volume()) == self.order.password);
+        Ok(key.ok_or("the backup target was replaced meanwhile")?.clone())
+    }
+
+    pub(super) fn repository_of_images(&self) -> Result<Repository> {
+        Ok(Repository::new(&self.recovery_key()?, IMAGES))
+    }
+
+    /// Saves the images that the target lacks, and adds all to the details. One that fails costs the state no backup.
+    pub(super) async fn with_images(&self, view: &View, details: &Details) -> Result<Details> {
+        let mut details = details.clone();
+        if !view.has_full_backups() {
+            return Ok(details);
+        }
+        let mut saved = match self.last_state(view).filter(|last| last.details.swarm == details.swarm) {
+            Some(last) => last.details.images.clone(),
+            None => self.saved_images(&details.swarm).await?,
+        };
+        for (name, is_unpublished) in images_in_use(view) {
+            let pin = pin_of(name).filter(|pin| is_unpublished || saved.iter().any(|image| image.id == *pin));
+            let id = match pin {
+                Some(pin) => Ok(pin.parse().ok()),
+                None => self.find_on_nodes(view, name).await,
+            };
+            let image = match id {
+                // Its only node may be down.
+                Ok(None)
+                    if self.engine.images().resolve(name).is_err()
+                        && view.nodes().any(|node| view.is_down(&node.id)) =>
+                {
+                    Ok(saved.iter().rfind(|it| it.name == name).cloned())
+                }
+                Ok(None) => Ok(None),
+                Ok(Some(id)) => Box::pin(self.save_image(name, &id, &details.swarm, &mut saved)).await.map(Some),
+                Err(reason) => Err(reason),
+            };
+            match image {
+                Ok(image) => details.images.extend(image),
+                Err(reason) => _ = details.unsaved_images.insert(name.to_owned(), format!("{reason:.300}")),
+            }
+        }
+        Ok(details)
+    }
+
+    /// The last state in this job's target, unless a test restore has failed. Its images need no listing.
+    fn last_state<'a>(&self, view: &'a View) -> Option<&'a Snapshot> {
+        let is_own =
+            |slot: &TargetSlot| view.backup_target(*slot).is_some_and(|it| it.spec.target == self.processes.target);
+        let history = view.backup_history(TargetSlot::BOTH.into_iter().find(is_own)?, SWARM_STATE)?;
+        history.last_good.as_ref().filter(|_| history.upkeep_failure.is_none())
+    }
+
+    async fn find_on_nodes(&self, view: &View, name: &str) -> Result<Option<ImageId>> {
+        let (Some(member), Ok(name)) = (self.member.upgrade(), name.parse()) else { return Ok(None) };
+        let found = self.processes.cancel.run_until_cancelled(Box::pin(only_on_nodes(&member, view, &name))).await;
+        found.ok_or(CANCELLED)?.map_err(|error| error.sentence())
+    }
+
+    /// Another swarm's do not count, because that swarm may remove them.
+    async fn saved_images(&self, swarm: &str) -> Result<Vec<SavedImage>> {
+        let action = Action::Catalog { key: self.recovery_key()?, names: vec![IMAGES.to_owned()] };
+        // Without a listing the images are saved again, by jobs that wait longer for the target.
+        let Ok(Outcome::Catalog { repositories }) = self.processes.perform(action, Input::Nothing).await else {
+            return Ok(Vec::new());
+        };
+        let snapshots = repositories.into_values().flatten().flat_map(|listing| listing.snapshots);
+        Ok(snapshots.filter(|snapshot| snapshot.details.swarm == swarm).filter_map(image_in).collect())
+    }
+
+    async fn save_image(
+        &self,
+        name: &str,
+        id: &ImageId,
+        swarm: &str,
+        saved: &mut Vec<SavedImage>,
+    ) -> Result<SavedImage> {
+        if let Some(image) = saved.iter().find(|image| image.id == id.as_str()) {
+            return Ok(SavedImage { name: name.to_owned(), ..image.clone() });
+        }
+        let fetched = self.processes.cancel.run_until_cancelled(self.engine.images().fetch_by_id(id)).await;
+        fetched.ok_or(CANCELLED)?.map_err(|error| format!("no node has sent it: {}", error.sentence()))?;
+        let images = vec![SavedImage { name: name.to_owned(), id: id.to_string(), ..SavedImage::default() }];
+        let backup = Backup {
+            source: Source::Hook { file_name: ARCHIVE_FILE.to_owned(), moment: crate::clock::now() },
+            host: self.hostname.clone(),
+            details: Details { swarm: swarm.to_owned(), images, ..Details::default() },
+        };
+        let action = Action::Backup { repository: self.repository_of_images()?, backup };
+        let Outcome::Saved { snapshot, .. } =
+            self.processes.perform(action, Input::Image { engine: &self.engine, id: id.as_str() }).await?
+        else {
+            return Err(UNEXPECTED.to_owned());
+        };
+        let image = image_in(snapshot).ok_or(UNEXPECTED)?;
+        saved.push(image.clone());
+        Ok(image)
+    }
+
+    /// Removes the images that none of these snapshots of the state names.
+    pub(super) async fn forget_images(&self, states: &[Snapshot], owner: &str) -> Result<()> {
+        let keep = BTreeSet::from_iter(
+            states.iter().flat_map(|state| &state.details.images).map(|image| image.snapshot.clone()),
+        );
+        if self.saved_images(owner).await?.iter().all(|image| keep.contains(&image.snapshot)) {
+            return Ok(());
+        }
+        let (repository, keep) = (self.repository_of_images()?, Vec::from_iter(keep));
+        let action = Action::Forget { repository, retention: Retention::default(), owner: owner.to_owned(), keep };
+        self.processes.perform(action, Input::Nothing).await.map(drop)
+    }
+
+    /// Loads as many as it can, and fails with the first that it could not.
+    pub(super) async fn restore_images(&self, images: &[SavedImage]) -> Result<JobResult> {
+        let mut result = Ok(());
+        for image in images {
+            result = result.and(self.restore_image(image).await.map_err(|reason| format!("{}: {reason}", image.name)));
+        }
+        result.map(|()| JobResult::Restored)
+    }
+
+    async fn restore_image(&self, image: &SavedImage) -> Result<()> {
+        let store = self.engine.images();
+        if store.resolve(&image.id).is_err() {
+            let scratch = self.scratch_folder().await?;
+            let action = Action::Restore {
+                repository: self.repository(),
+                snapshot: image.snapshot.clone(),
+                folder: scratch.data(),
+            };
+            self.processes.perform(action, Input::Nothing).await?;
+            let file = only_file(&scratch.data()).and_then(std::fs::File::open).map_err(|error| error.to_string())?;
+            let archive = Box::pin(ReaderStream::with_capacity(tokio::fs::File::from(file), READ_BYTES));
+            store.load(archive, Vec::new(), ProgressSender::silent()).await.map_err(|error| error.sentence())?;
+        }
+        let tag = image
+            .name
+            .split('@')
+            .next()
+            .filter(|tag| *tag != image.id && (*tag == image.name || store.resolve(tag).is_err()));
+        match tag {
+            Some(tag) => store.tag(&image.id, tag).await.map_err(|error| error.sentence()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn image_in(mut snapshot: Snapshot) -> Option<SavedImage> {
+    let image = snapshot.details.images.pop()?;
+    Some(SavedImage { snapshot: snapshot.id, bytes: snapshot.bytes, ..image })
+}
