@@ -5,74 +5,116 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use skep_e2e::targets::{ACCESS_KEY, SECRET_KEY};
 
+use super::far_targets::{self, Start, Target};
 use super::lab::Lab;
 use super::services::ImageTar;
-use super::volumes::{LOG, VOLUME, mountpoint, peak_memory_mib, start_writer};
+use super::volumes::{FILES_PER_FOLDER, LOG, VOLUME, mountpoint, peak_memory_mib, start_writer};
 use super::{Figures, Options};
 
+/// 1,000 and 10,000 folders, with the default number of files.
+const FAR_FILES_PER_FOLDER: [u64; 2] = [10, 1];
 const RESTORED: &str = "restored";
 /// Period in which the memory of jobs is read. The kernel keeps the peak, so only a job's last growth can be missed.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(50);
 const UPKEEP_LIMIT: Duration = Duration::from_hours(1);
 
 pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
-    let disk = tempfile::tempdir_in("/var/tmp")?;
-    let lab = Lab::up(skep, "backups", None, 1, 0)?;
-    let (_, folder) = start_writer(&lab, options, tar)?;
-    let mut note = |name: &str, value: f64| out.entry(format!("volume_{name}")).or_default().push(value);
-
-    let restic = |arguments: &[&str]| {
-        let mut command = Command::new("restic");
-        command.env("RESTIC_PASSWORD", "bench").env("RESTIC_CACHE_DIR", disk.path().join("cache"));
-        seconds_of(command.arg("--repo").arg(disk.path().join("restic")).args(arguments)).context("restic is needed")
-    };
-    let client = |arguments: &[&str]| {
-        let mut command = Command::new(skep);
-        seconds_of(command.env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket)).args(arguments))
-    };
-    let sync = || seconds_of(Command::new("sync").arg("--file-system").arg(disk.path()).arg(&folder));
-    let target = disk.path().join("target");
-    fs::create_dir(&target)?;
-    restic(&["init"])?;
-    client(&["backup-target", "set", &target.to_string_lossy()])?;
-
-    for step in ["first_backup", "unchanged_backup"] {
-        sync()?;
-        let theirs = restic(&["backup", &folder.to_string_lossy()])?;
-        sync()?;
-        let logged = fs::read_to_string(folder.join(LOG))?.lines().count();
-        let (ours, job_mib) = with_peak_of_jobs(|| client(&["volume", "backup", VOLUME]))?;
-        let log = fs::read_to_string(folder.join(LOG))?;
-        let ((), upkeep_mib) = with_peak_of_jobs(|| await_upkeep(&lab))?;
-        compare(step, ours, theirs, job_mib, &mut note);
-        note(&format!("{step}_pause_s"), longest_gap(log.lines().skip(logged)));
-        note(&format!("{step}_upkeep_job_peak_mib"), upkeep_mib);
+    let mut cases: Vec<(String, Start, u64)> = vec![("volume".to_owned(), far_targets::folder, FILES_PER_FOLDER)];
+    for (kind, start) in [("s3", far_targets::s3 as Start), ("sftp", far_targets::sftp)] {
+        let case = |files: u64| (format!("volume_{kind}_{}_folders", options.volume_files / files), start, files);
+        cases.extend(FAR_FILES_PER_FOLDER.map(case));
     }
-
-    let copy = disk.path().join("copy");
-    sync()?;
-    let theirs = restic(&["restore", "latest", "--target", &copy.to_string_lossy()])? + sync()?;
-    let (ours, job_mib) = with_peak_of_jobs(|| client(&["volume", "restore", VOLUME, "--as", RESTORED, "--force"]))?;
-    compare("restore", ours, theirs, job_mib, &mut note);
-    note("backup_daemon_peak_mib", peak_memory_mib(&lab, 0)?);
-    let restored = mountpoint(&lab, 0, RESTORED)?;
-    let compared = Command::new("diff").args(["-rq", "-x", LOG]).arg(&folder).arg(restored).output()?;
-    ensure!(compared.status.success(), "the restored volume differs: {}", String::from_utf8_lossy(&compared.stdout));
+    for (prefix, start, files_per_folder) in cases {
+        let disk = tempfile::tempdir_in("/var/tmp")?;
+        let lab = Lab::up(skep, "backups", None, 1, 0)?;
+        let target = start(&lab, disk.path())?;
+        let (_, folder) = start_writer(&lab, options, tar, files_per_folder)?;
+        Case { lab: &lab, disk: disk.path(), folder, target, prefix, out }.measure()?;
+    }
     Ok(())
 }
 
-fn compare(step: &str, ours: f64, theirs: f64, job_mib: f64, note: &mut impl FnMut(&str, f64)) {
-    note(&format!("{step}_s"), ours);
-    note(&format!("{step}_restic_s"), theirs);
-    note(&format!("{step}_to_restic_ratio"), ours / theirs);
-    note(&format!("{step}_job_peak_mib"), job_mib);
+/// One volume and one target.
+struct Case<'a> {
+    lab: &'a Lab<'a>,
+    disk: &'a Path,
+    /// The volume's files.
+    folder: PathBuf,
+    target: Target,
+    prefix: String,
+    out: &'a mut Figures,
+}
+
+impl Case<'_> {
+    fn measure(&mut self) -> anyhow::Result<()> {
+        let restic = format!("restic --cache-dir cache {}", self.target.for_restic);
+        self.time(&format!("{restic} init; $SKEP backup target set {}", self.target.for_skep))?;
+        for step in ["first_backup", "unchanged_backup"] {
+            let pause = self.compare(
+                step,
+                &format!("{restic} backup {}", self.folder.display()),
+                &format!("$SKEP backup now {VOLUME}"),
+            )?;
+            self.note(step, "pause_s", pause);
+        }
+        let theirs = format!("{restic} restore latest --target copy; sync --file-system copy");
+        self.compare("restore", &theirs, &format!("$SKEP backup restore {VOLUME} --as {RESTORED} --force"))?;
+        self.note("backup", "daemon_peak_mib", peak_memory_mib(self.lab, 0)?);
+        let restored = mountpoint(self.lab, 0, RESTORED)?;
+        let compared = Command::new("diff").args(["-rq", "-x", LOG]).arg(&self.folder).arg(restored).output()?;
+        ensure!(
+            compared.status.success(),
+            "the restored volume differs: {}",
+            String::from_utf8_lossy(&compared.stdout)
+        );
+        Ok(())
+    }
+
+    /// Runs restic's script and skep's, and returns the writer's longest pause under skep's.
+    fn compare(&mut self, step: &str, theirs: &str, ours: &str) -> anyhow::Result<f64> {
+        let sync = format!("sync --file-system . {}", self.folder.display());
+        self.time(&sync)?;
+        far_targets::take_requests(self.disk)?;
+        let theirs = self.time(theirs)?;
+        self.time(&sync)?;
+        let their_requests = far_targets::take_requests(self.disk)?.len() as f64;
+        let logged = fs::read_to_string(self.folder.join(LOG))?.lines().count();
+        let (ours, job_mib) = with_peak_of_jobs(|| self.time(ours))?;
+        let log = fs::read_to_string(self.folder.join(LOG))?;
+        let ((), upkeep_mib) = with_peak_of_jobs(|| await_upkeep(self.lab))?;
+        self.note(step, "s", ours);
+        self.note(step, "restic_s", theirs);
+        self.note(step, "to_restic_ratio", ours / theirs);
+        self.note(step, "job_peak_mib", job_mib.max(upkeep_mib));
+        let requests = far_targets::take_requests(self.disk)?;
+        if !requests.is_empty() {
+            let of_volume = far_targets::of_first_job(&requests, VOLUME) as f64;
+            self.note(step, "requests", of_volume);
+            self.note(step, "requests_to_restic_ratio", of_volume / their_requests);
+            self.note(step, "requests_with_state_and_upkeep", requests.len() as f64);
+        }
+        Ok(longest_gap(log.lines().skip(logged)))
+    }
+
+    fn note(&mut self, step: &str, name: &str, value: f64) {
+        self.out.entry(format!("{}_{step}_{name}", self.prefix)).or_default().push(value);
+    }
+
+    fn time(&self, script: &str) -> anyhow::Result<f64> {
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).current_dir(self.disk).env("SKEP", std::path::absolute(self.lab.skep)?);
+        command.env("DOCKER_HOST", format!("unix://{}", self.lab.hosts[0].socket)).env("RESTIC_PASSWORD", "bench");
+        command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY).env("NO_PROXY", "*");
+        seconds_of(&mut command)
+    }
 }
 
 fn seconds_of(command: &mut Command) -> anyhow::Result<f64> {

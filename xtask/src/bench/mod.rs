@@ -14,6 +14,8 @@ mod dashboard;
 mod deploy;
 mod drops;
 mod engine;
+mod far_link;
+mod far_targets;
 mod growth;
 mod hosts;
 mod http;

@@ -22,7 +22,12 @@ fn needed_by(part: Part) -> &'static [(&'static str, &'static str)] {
         Part::Overlays | Part::Auto => &[IPERF],
         Part::Network => &[("wrk", "apt install wrk"), NGINX, HAPROXY, IPERF],
         Part::Dashboard | Part::Scale => &[("chromium", "./test installs it"), ("node", "./test installs it")],
-        Part::Volumes => &[("rsync", "apt install rsync"), ("restic", "apt install restic")],
+        Part::Volumes => &[
+            ("rsync", "apt install rsync"),
+            ("restic", "conda-forge has a current one"),
+            ("weed", "conda-forge's seaweedfs"),
+            ("sshd", "apt install openssh-server"),
+        ],
         _ => &[],
     }
 }
@@ -51,11 +56,13 @@ mod tests {
     #[test]
     fn each_missing_program_is_named_once() {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("rsync"), "").unwrap();
+        for program in ["restic", "weed", "sshd"] {
+            std::fs::write(folder.path().join(program), "").unwrap();
+        }
         let search_path = folder.path().to_str().unwrap();
         assert_eq!(
             check(&[Part::Overlays, Part::Volumes, Part::Auto], search_path).unwrap_err().to_string(),
-            "the PATH lacks iperf3 (apt install iperf3), restic (apt install restic). Install them, or name other parts"
+            "the PATH lacks iperf3 (apt install iperf3), rsync (apt install rsync). Install them, or name other parts"
         );
         check(&[Part::Services], search_path).unwrap();
     }

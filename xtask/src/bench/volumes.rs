@@ -17,7 +17,7 @@ use super::services::{IMAGE, ImageTar, give_image};
 use super::{Figures, Options};
 
 pub(super) const VOLUME: &str = "data";
-const FILES_PER_FOLDER: u64 = 100;
+pub(super) const FILES_PER_FOLDER: u64 = 100;
 pub(super) const LOG: &str = "log";
 /// Appends the time to the log 100 times a second, after a line that marks the task's start.
 const WRITER: &str = "trap exit TERM; exec >>/data/log; echo start
@@ -29,7 +29,7 @@ const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
 
 pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "volumes", None, 1, 1)?;
-    let (source, folder) = start_writer(&lab, options, tar)?;
+    let (source, folder) = start_writer(&lab, options, tar, FILES_PER_FOLDER)?;
     let target = 1 - source;
     let (rsync_seconds, rsync_copy) = rsync(&lab, source, target, &folder)?;
     let move_seconds = move_volume(&lab, target)?;
@@ -61,7 +61,7 @@ fn measure_import(skep: &Path, options: &Options, out: &mut Figures) -> anyhow::
     let lab = Lab::up(skep, "import", None, 1, 1)?;
     let folder = data_root(&lab, 0)?.join("laptop");
     fs::create_dir(&folder)?;
-    fill(&folder, options.volume_mib << 20, options.volume_files)?;
+    fill(&folder, options.volume_mib << 20, options.volume_files, FILES_PER_FOLDER)?;
     lab.shell(&folder, "sync")?;
     let (rsync_seconds, _) = rsync(&lab, 0, 1, &folder)?;
     let (import_seconds, client_mib) = import(&lab, &folder, 1)?;
@@ -107,7 +107,12 @@ fn data_root(lab: &Lab, host: usize) -> anyhow::Result<PathBuf> {
 }
 
 /// Starts the writer and fills its volume. Returns the volume's host and folder.
-pub(super) fn start_writer(lab: &Lab, options: &Options, tar: &ImageTar) -> anyhow::Result<(usize, PathBuf)> {
+pub(super) fn start_writer(
+    lab: &Lab,
+    options: &Options,
+    tar: &ImageTar,
+    files_per_folder: u64,
+) -> anyhow::Result<(usize, PathBuf)> {
     give_image(lab, tar)?;
     let mut api = lab.api(0)?;
     let service = api.create(&json!({
@@ -123,7 +128,7 @@ pub(super) fn start_writer(lab: &Lab, options: &Options, tar: &ImageTar) -> anyh
     api.await_running(&service, 1, |_| true)?;
     let home = if mountpoint(lab, 0, VOLUME).is_ok() { 0 } else { 1 };
     let folder = mountpoint(lab, home, VOLUME)?;
-    fill(&folder, options.volume_mib << 20, options.volume_files)?;
+    fill(&folder, options.volume_mib << 20, options.volume_files, files_per_folder)?;
     lab.shell(&folder, "sync")?;
     std::thread::sleep(AGE_OF_FILES);
     Ok((home, folder))
@@ -136,11 +141,11 @@ pub(super) fn mountpoint(lab: &Lab, host: usize, name: &str) -> anyhow::Result<P
 }
 
 /// Writes random files of equal size.
-fn fill(folder: &Path, bytes: u64, files: u64) -> anyhow::Result<()> {
+fn fill(folder: &Path, bytes: u64, files: u64, files_per_folder: u64) -> anyhow::Result<()> {
     let mut random = File::open("/dev/urandom")?;
     for number in 0..files {
-        let subfolder = folder.join((number / FILES_PER_FOLDER).to_string());
-        if number.is_multiple_of(FILES_PER_FOLDER) {
+        let subfolder = folder.join((number / files_per_folder).to_string());
+        if number.is_multiple_of(files_per_folder) {
             fs::create_dir(&subfolder)?;
         }
         let mut file = File::create(subfolder.join(format!("file-{number}")))?;
