@@ -13,9 +13,22 @@ use super::lab::Lab;
 
 const LOG: &str = "requests";
 const SEAWEED_VOLUME_MIB: u64 = 8192;
-/// The beginnings of the log's lines that read, write, list or remove a file.
-const REQUESTS: [&str; 9] =
-    ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /", "open \"", "opendir \"", "remove name", "stat name"];
+/// The beginnings of the log's lines that open, list, change or remove a file or a folder.
+const REQUESTS: [&str; 13] = [
+    "GET /",
+    "HEAD /",
+    "PUT /",
+    "POST /",
+    "DELETE /",
+    "open \"",
+    "opendir \"",
+    "remove name",
+    "stat name",
+    "mkdir name",
+    "rename old",
+    "posix-rename old",
+    "set \"",
+];
 
 /// The arguments that name a target, for a shell in the folder of its files.
 pub(super) struct Target {

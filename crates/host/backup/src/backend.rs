@@ -17,6 +17,7 @@ use crate::file_cache::FileCache;
 use crate::limits::LONGEST_OUTAGE;
 use crate::store::{DRAFTS, Store};
 use crate::tree_cache::TreeCache;
+use crate::uploads::Uploads;
 use crate::watch::Watch;
 
 pub(crate) struct Backend {
@@ -33,6 +34,9 @@ pub(crate) struct Backend {
     provisional: Mutex<Option<(Id, Bytes)>>,
     trees: TreeCache,
     files: FileCache,
+    /// The index files, as listed under the job's lock, with those that it has added since.
+    indexes: Mutex<Option<Vec<(Id, u32)>>>,
+    uploads: Uploads,
 }
 
 impl Backend {
@@ -47,6 +51,8 @@ impl Backend {
             provisional: Mutex::default(),
             trees: TreeCache::default(),
             files: FileCache::default(),
+            indexes: Mutex::default(),
+            uploads: Uploads::new(watch),
         }
     }
 
@@ -109,6 +115,10 @@ impl Backend {
     }
 
     fn put(&self, kind: FileType, id: &Id, parts: &[Bytes]) -> Result<()> {
+        // No index or snapshot may arrive before its packs.
+        if kind != FileType::Pack {
+            self.uploads.finish()?;
+        }
         {
             let mut unindexed = locked(&self.unindexed);
             self.check_may_change()?;
@@ -119,13 +129,24 @@ impl Backend {
                 _ => {}
             }
         }
+        if kind == FileType::Pack {
+            let (store, path, parts) = (self.store.clone(), self.path(kind, id), parts.to_vec());
+            return self.uploads.start(move || store.write(&path, &parts));
+        }
         self.store.write(&self.path(kind, id), parts).map_err(|error| self.watch.fail(error))?;
         self.files.keep(kind, id, parts);
+        if kind == FileType::Index
+            && let Some(listed) = &mut *locked(&self.indexes)
+        {
+            listed.push((*id, parts.iter().map(|part| part.len() as u32).sum()));
+        }
         Ok(())
     }
 
     /// Checks the lock before each try, so that no removal arrives after an outage has let the lock expire.
     pub(crate) fn delete(&self, kind: FileType, id: &Id) -> Result<()> {
+        self.uploads.finish()?;
+        locked(&self.indexes).take();
         let began = Instant::now();
         loop {
             self.check_may_change()?;
@@ -138,6 +159,7 @@ impl Backend {
 
     /// Removes the packs of a failed job that no index names, so that the job does not leave the target full.
     pub(crate) fn abandon_packs(&self) -> Result<()> {
+        let _ = self.uploads.finish();
         let packs = std::mem::take(&mut *locked(&self.unindexed));
         packs.iter().try_for_each(|id| self.store.remove(&self.path(FileType::Pack, id)))
     }
@@ -194,7 +216,13 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        self.noting(self.ids(kind))
+        if kind != FileType::Index || locked(&self.locked_until).is_none() {
+            return self.noting(self.ids(kind));
+        }
+        match &mut *locked(&self.indexes) {
+            Some(listed) => Ok(listed.clone()),
+            unlisted => Ok(unlisted.insert(self.noting(self.ids(kind))?).clone()),
+        }
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {

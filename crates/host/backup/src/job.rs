@@ -20,6 +20,7 @@ pub struct Job {
 /// A snapshot is named by its id, or by a beginning of it that no other has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[expect(clippy::large_enum_variant, reason = "a job has only one at a time")]
 pub enum Action {
     /// Creates the repository or checks its password, and proves that the target can be written. It fails with
     /// `WrongKey` if the repository is missing from a target that has others: they are those of another key.
@@ -96,6 +97,7 @@ pub enum Signal {
 /// A line of the child process's output. The last line is `Done` or `Failed`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[expect(clippy::large_enum_variant, reason = "a job has only one at a time")]
 pub enum Event {
     Progress(Progress),
     /// A paused backup has uploaded what it can while the writers run, and waits for [`Signal::Frozen`].

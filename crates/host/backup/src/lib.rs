@@ -32,6 +32,7 @@ mod scratch;
 mod snapshot;
 mod store;
 mod tree_cache;
+mod uploads;
 mod volume;
 mod walk;
 mod watch;

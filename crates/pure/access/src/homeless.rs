@@ -90,7 +90,8 @@ fn of_host(name: &str, local: &LocalVolume, has_home: bool, is_mounted: bool) ->
         () if has_home => "It is a further copy. Only the one on the volume's home is backed up.",
         () if local.is_homeless => "It has a driver, options or a copy on each node. Back it up yourself.",
         () if is_mounted => {
-            "It has no home. Give each replica its own volume, or set the label skep.volume.replicas=together."
+            "Each node has its own copy, so it has no home. A replicated service gives it one with a volume for each \
+             replica, or with the label skep.volume.replicas=together; a global service cannot."
         }
         () => "No service writes to it, and only the volumes of services are backed up.",
     };

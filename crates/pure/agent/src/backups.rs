@@ -58,6 +58,7 @@ pub enum Step {
 
 /// The result of a step. A job may end with an error at any time.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a job has only one at a time")]
 pub enum Event {
     Progress(String, JobProgress),
     Prepared(String),

@@ -48,6 +48,20 @@ pub struct Source {
 }
 
 impl Source {
+    /// The swarms that have replaced the state's, and were lost before their images and their first state had arrived.
+    /// Their volumes have the newest data.
+    fn heirs_without_state(&self) -> BTreeSet<&String> {
+        let (lost, listings) = (&self.state.details.swarm, self.listings.iter().flatten());
+        let all = listings.clone().flat_map(|listing| &listing.snapshots);
+        let end = all.clone().filter(|it| it.details.swarm == *lost).map(|it| it.moment).max();
+        let later = all.filter(|it| it.details.ancestors.contains(lost) && Some(it.moment) > end);
+        let mut heirs = BTreeSet::from_iter(later.map(|it| &it.details.swarm));
+        for state in listings.filter(|it| it.name == SWARM_STATE).flat_map(|listing| &listing.snapshots) {
+            heirs.remove(&state.details.swarm);
+        }
+        heirs
+    }
+
     /// The time of the last snapshot that counts. The clock of the lost swarm may have been a little ahead.
     fn last_moment(&self, now: Timestamp) -> Timestamp {
         let snapshots = self.listings.iter().flatten().flat_map(|listing| &listing.snapshots);
@@ -69,7 +83,10 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
         return Ok(Prepared { view: old.clone(), plan: Vec::new() });
     }
     let until = restorer.source.as_ref().map_or(restorer.now, |source| source.last_moment(restorer.now));
-    let lineage = old.lineage().successor(base36_25(ids.next_id()), until);
+    let mut lineage = old.lineage().successor(base36_25(ids.next_id()), until);
+    lineage
+        .ancestors
+        .extend(restorer.source.iter().flat_map(Source::heirs_without_state).map(|heir| (heir.clone(), until)));
     // A manager that restores its own swarm makes no copy of it.
     let is_rehearsal = !restorer.is_production && (old.node(&restorer.node).is_none() || old.is_rehearsal());
     let recovery = Recovery { lineage, is_rehearsal, ..Recovery::default() };

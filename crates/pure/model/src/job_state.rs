@@ -8,6 +8,7 @@ use crate::snapshot::Snapshot;
 
 /// State of a job on its host. The host reports it until the job leaves its order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a job has only one at a time")]
 pub enum JobState {
     /// A paused backup uploads what it can while the tasks run.
     Preparing(JobProgress),

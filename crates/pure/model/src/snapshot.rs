@@ -56,7 +56,7 @@ pub struct Details {
     /// True if that path is a single file, which is then the snapshot's only entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_file: bool,
-    /// Only for the swarm's state: the swarms from which it was restored.
+    /// The swarms from which its swarm was restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
     /// For the swarm's state, the images that only the nodes have. For a snapshot of an image, that image.

@@ -60,3 +60,17 @@ fn the_second_target_gets_backups_and_brings_the_swarm_back_while_the_first_is_g
     let recover = "skep backup recover $PWD/second --recovery-key-file key --advertise-addr $NODE2 --production";
     swarm.says(&format!("export DOCKER_HOST=$HOST2; {recover}; docker exec db.1 cat /data/rows"), "friday");
 }
+
+#[test]
+fn a_recovery_takes_the_data_of_a_recovered_swarm_that_was_lost_before_its_first_state() {
+    let Some(mut swarm) = production() else { return };
+    swarm.lab.lab(&["kill", "node1"]).ok();
+    let host = format!("unix://{}", swarm.lab.socket(2));
+    swarm.export("DOCKER_HOST", &host);
+    let recover =
+        "skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2 --production --force";
+    swarm.sh(&format!("{recover}; cp -a target/_swarm state")).ok();
+    swarm.sh("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now; docker exec db.1 rm /data/rows").ok();
+    swarm.sh("docker swarm leave --force; mv target/_swarm later; mv state target/_swarm").ok();
+    swarm.says(&format!("{recover}; docker exec db.1 cat /data/rows"), "friday");
+}

@@ -59,7 +59,11 @@ fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
         r#"kind="folder",protection="unprotected"} 1"#,
     );
     swarm.says("skep backup status", "It has no home. The label skep.volume.folders=");
-    swarm.sh("docker service rm job; skep settings set alerts.delay=1s; skep backup target set $PWD/target --schedule off").ok();
+    swarm.sh("mkdir other; skep backup target set $PWD/other; skep backup now; docker tag busybox other").ok();
+    swarm.await_status("data protected @yearly");
+    swarm.soon("docker service update -d --no-resolve-image --image other db", "only `skep deploy` takes one first");
+    swarm.await_idle();
+    swarm.sh("docker service rm job; skep settings set alerts.delay=1s; skep backup target set $PWD/other --schedule off").ok();
     swarm.soon("skep alert ls", "backup-unscheduled");
     swarm.sh("skep backup policy data --schedule @yearly").ok();
     swarm.soon("skep alert ls | grep -c backup", "0");

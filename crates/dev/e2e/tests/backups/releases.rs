@@ -9,6 +9,7 @@ const SHOP: &str = r#"
 services:
   migrate:
     {image: busybox, command: "sh -c 'echo schema v1 >>/data/rows'", volumes: ["data:/data"]}
+  web: {image: busybox, init: true, command: sleep 1d, hostname: v1, depends_on: [app]}
   app:
     image: busybox
     init: true

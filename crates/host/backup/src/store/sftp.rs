@@ -137,11 +137,17 @@ impl Sftp {
     }
 
     async fn upload(&self, path: &str, draft: &str, parts: &[Bytes]) -> Answer<()> {
-        self.create_folders(draft).await?;
         let write = async {
             let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUDE;
-            let handle = self.session.open(self.path(draft), flags, with_mode(0o600)).await?.handle;
-            let written = self.write_blocks(&handle, &parts.concat()).await;
+            let create = || self.session.open(self.path(draft), flags, with_mode(0o600));
+            let handle = match unless(StatusCode::NoSuchFile, create().await)? {
+                Some(file) => file.handle,
+                None => {
+                    self.create_folders(draft).await?;
+                    create().await?.handle
+                }
+            };
+            let written = self.write_blocks(&handle, parts).await;
             written.and(self.session.close(&handle).await)
         };
         let (folder, written) = tokio::join!(self.create_folders(path), write);
@@ -157,9 +163,9 @@ impl Sftp {
         self.sync_folder(folder).await
     }
 
-    async fn write_blocks(&self, handle: &str, data: &[u8]) -> Answer<()> {
-        let blocks = stream::iter((0..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)));
-        let writes = blocks.map(|(offset, block)| self.session.write(handle, offset, block.to_vec()));
+    async fn write_blocks(&self, handle: &str, parts: &[Bytes]) -> Answer<()> {
+        let blocks = stream::iter((0..).step_by(BLOCK_BYTES).zip(blocks_of(parts)));
+        let writes = blocks.map(|(offset, block)| self.session.write(handle, offset, block));
         writes.buffered(WINDOW).map_ok(drop).try_collect::<()>().await?;
         if self.can_sync {
             self.session.fsync(handle).await?;
@@ -171,8 +177,8 @@ impl Sftp {
     async fn create_folders<'a>(&self, path: &'a str) -> Answer<&'a str> {
         let innermost = ancestors(path).last().unwrap_or_default();
         let is_known = |folder: &str| locked(&self.folders).contains(folder);
-        let exists = is_known(innermost) || self.session.stat(self.path(innermost)).await.is_ok();
-        for folder in ancestors(path).filter(|folder| !exists && !is_known(folder)) {
+
+        for folder in ancestors(path).filter(|folder| !is_known(folder)) {
             match self.session.mkdir(self.path(folder), with_mode(0o700)).await {
                 Ok(_) => self.sync_folder(ancestors(folder).last().unwrap_or_default()).await?,
                 Err(error) => match self.session.stat(self.path(folder)).await {
@@ -188,7 +194,8 @@ impl Sftp {
 
     /// Syncs a folder if the server opens it as a file, as OpenSSH does. SFTP has no request for it.
     async fn sync_folder(&self, folder: &str) -> Answer<()> {
-        if !self.can_sync {
+        // A job confirms its lock before it relies on it, so that need not outlast a crash of the server.
+        if !self.can_sync || folder.ends_with("/locks") {
             return Ok(());
         }
         let sync = async {
@@ -258,6 +265,21 @@ async fn while_connected<T>(ssh: &Ssh, requests: impl Future<Output = Answer<T>>
         answer = requests => answer,
         () = ssh.ended() => Err(SftpError::UnexpectedBehavior("ssh has ended".to_owned())),
     }
+}
+
+/// Cuts the parts into blocks, without a second copy of the whole.
+fn blocks_of(parts: &[Bytes]) -> impl Iterator<Item = Vec<u8>> {
+    let mut rest = Vec::from_iter(parts.iter().rev().cloned());
+    std::iter::from_fn(move || {
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
+        while block.len() < BLOCK_BYTES
+            && let Some(mut part) = rest.pop()
+        {
+            block.extend_from_slice(&part.split_to(part.len().min(BLOCK_BYTES - block.len())));
+            rest.extend((!part.is_empty()).then_some(part));
+        }
+        (!block.is_empty()).then_some(block)
+    })
 }
 
 fn with_mode(mode: u32) -> FileAttributes {

@@ -96,7 +96,7 @@ pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> 
     Ok(admitted)
 }
 
-/// The present target keeps its key, and each setting that the wish does not give.
+/// The same place keeps its key. The schedule and the retention belong to the data, so they also go to a new place.
 fn settings(
     wish: &TargetWish,
     present: Option<&BackupTarget>,
@@ -109,12 +109,12 @@ fn settings(
         text => text.parse()?,
     };
     let schedule = match wish.schedule.as_str() {
-        "" => kept.and_then(|kept| kept.schedule.clone()),
+        "" => present.and_then(|present| present.schedule.clone()),
         "off" => None,
         text => Some(text.parse().map_err(|problem| Invalid(format!("invalid schedule {text:.200}: {problem}")))?),
     };
     let retention = match wish.retention.as_str() {
-        "" => kept.map_or(Retention::USUAL, |kept| kept.retention),
+        "" => present.map_or(Retention::USUAL, |present| present.retention),
         text => text.parse().map_err(|problem| Invalid(format!("invalid retention {text:.200}: {problem}")))?,
     };
     Ok(BackupTarget { target, key, schedule, retention })

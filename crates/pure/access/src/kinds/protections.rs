@@ -94,3 +94,14 @@ pub(super) fn warn_of_kept(view: &View, spec: &ServiceSpec) -> Vec<String> {
         )
     }))
 }
+
+/// Docker's update of one service makes no revision, so it has no backup to return to.
+pub(super) fn warn_of_new_image(view: &View, live: &Service, spec: &ServiceSpec) -> Option<String> {
+    view.backup_target(TargetSlot::First).filter(|_| live.spec.task.container.image != spec.task.container.image)?;
+    written_mounts(view, live).into_iter().map(|mount| mount.name).find_map(|name| {
+        let moment = view.backup_history(TargetSlot::First, &name)?.last_good.as_ref()?.moment.whole_seconds();
+        Some(format!(
+            "a new image starts on {name}, whose last backup is from {moment}; only `skep deploy` takes one first"
+        ))
+    })
+}

@@ -10,6 +10,7 @@ use skep_model::backup::{Job, JobProgress, JobResult, JobState, Method, RunOrder
 use super::{Event, MAX_TEXT_BYTES, Step, WAIT_FOR_OTHERS};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a job has only one at a time")]
 enum Phase {
     /// A live backup or a hook waits for its release. Nothing runs yet.
     Held,

@@ -33,7 +33,7 @@ impl ServiceContext<'_> {
     pub(super) fn without_node(&self, out: &mut Vec<Finding>) {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::Pending) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
-            if let Some(reason) = crate::held::reason(self.view, tasks[0]) {
+            if let Some(reason) = crate::held::reason(self.view, &tasks[0]) {
                 out.push(finding(
                     Topic::Placement,
                     format!("{} {wait}: {reason}.", names(self.view, &tasks)),

@@ -25,7 +25,8 @@ pub fn explain_deploy(view: &View, explanation: &mut Explanation, now: Timestamp
         explanation.findings.insert(0, finding);
         explanation.as_asked = false;
     } else if let Some((other, state)) = &deploy.failed {
-        explanation.past.push(format!("The last deploy of its stack failed at {other}. {}", state.summary));
+        let place = if other.is_empty() { String::new() } else { format!(" at {other}") };
+        explanation.past.push(format!("The last deploy of its stack failed{place}. {}", state.summary));
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use skep_control::census::{Census, Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
+use skep_model::backup::ReleaseBackup;
 use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
@@ -73,7 +74,11 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Deployed => (DEPLOYED, Vec::new()),
         Outcome::TakenBack { migrations, .. } => {
             let note = |service| format!("{service} has run, and its changes to the data stay.");
-            (ROLLED_BACK, migrations.iter().map(note).collect())
+            let has_backup = !migrations.is_empty() && view.get::<ReleaseBackup>(kept.name).is_some();
+            let good = view.last_good(&kept.spec.stack).filter(|good| has_backup && good.number < number);
+            let way_back =
+                good.map(|it| format!("`skep stack rollback {} {} --with-data` undoes them.", it.stack, it.number));
+            (ROLLED_BACK, migrations.iter().map(note).chain(way_back).collect())
         }
         Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),
         Outcome::Superseded | Outcome::Interrupted => (UNKNOWN, Vec::new()),

@@ -122,7 +122,7 @@ impl RecoveryChoice {
             let (size, moment) = (format_bytes(snapshot.bytes), snapshot.moment.whole_seconds());
             self.plan.push(format!(
                 "{} is snapshot {} ({size}), from {moment}.",
-                folder.as_ref().unwrap_or(name),
+                folder.as_ref().map_or_else(|| name.clone(), |folder| format!("{name}, the folder {folder},")),
                 snapshot.short_id()
             ));
         }

@@ -103,7 +103,10 @@ fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revisio
         return Err(Denied::no_stack(name));
     }
     let Some(number) = to.or_else(|| rollback_target(present.view, name)) else {
-        return Err(Denied::BadRequest(format!("the stack {name} has no earlier good revision to return to")));
+        return Err(Denied::BadRequest(format!(
+            "the stack {name} has no earlier good revision to return to. Only `skep deploy` makes revisions; `docker \
+             service rollback` and `skep backup restore` need none"
+        )));
     };
     present.view.revision(name, number).ok_or_else(|| {
         Denied::BadRequest(format!("the stack {name} has no revision {number}; `skep stack history {name}` lists them"))

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::backup::{ReleaseBackup, Restoration, TargetSlot};
 use skep_model::stack::{Content, DataStep, Outcome, Revision, Stack};
+use skep_model::volume::Volume;
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
@@ -23,9 +24,12 @@ pub(super) fn restorations(
         Denied::BadRequest(format!("cannot return {stack} to the data of revision {number}: {reason}"))
     };
     let (before, release) = find(view, target).ok_or_else(|| {
+        let others = view.revisions(stack).into_iter().filter(|it| find(view, it).is_some()).map(|it| it.number);
+        let other = others.max().map(|other| format!(" `skep stack rollback {stack} {other} --with-data` has one."));
         refuse(format!(
-            "no later deploy has taken a backup of it. Roll back without --with-data, and choose a snapshot with `skep \
-         backup restore --stack {stack}`"
+            "no later deploy has taken a backup of it.{} A rollback without --with-data needs none, and `skep backup \
+             restore --stack {stack}` takes any snapshot",
+            other.unwrap_or_default()
         ))
     })?;
     let mut volumes = BTreeMap::new();
@@ -38,7 +42,8 @@ pub(super) fn restorations(
     sentences.extend(consequences(view, &volumes, None, request.facts.now));
     sentences.push("`skep volume undo VOLUME` brings those writes back.".to_owned());
     let written = view.services_of(stack).flat_map(|service| written_mounts(view, service)).map(|mount| mount.name);
-    let others = BTreeSet::from_iter(written.filter(|name| !volumes.contains_key(name)));
+    let others =
+        BTreeSet::from_iter(written.filter(|name| !volumes.contains_key(name) && view.get::<Volume>(name).is_some()));
     sentences.extend(
         (!others.is_empty()).then(|| format!("That backup lacks {}, whose data stays as it is.", list(others))),
     );

@@ -119,8 +119,9 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
     let mut taken: BTreeSet<String> = names.map(str::to_owned).collect();
     for run in runs.iter_mut().filter(|run| run.status.stage == Stage::Waiting) {
         let needed = needed_by(scene, &run.spec.work);
-        // A backup of volumes saves the state too, unless another is doing so.
-        let awaits_state = matches!(run.spec.work, Work::Backup(_)) && !is_saving_state && taken.contains(SWARM_STATE);
+        // A backup of volumes saves the state too, unless another is doing so. A user gets that of the request.
+        let needs_state = !is_saving_state || run.spec.is_requested;
+        let awaits_state = matches!(run.spec.work, Work::Backup(_)) && needs_state && taken.contains(SWARM_STATE);
         // A deploy does without the state, whose upkeep may be testing every image.
         let skips_state = awaits_state && run.spec.is_extra && run.spec.is_requested;
         let is_free = needed.is_disjoint(&taken) && !of_other_target.iter().any(|other| yields_to(run, &needed, other));

@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::NodeId;
-use skep_model::backup::{BackupHistory, Details, Job, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject};
+use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
+use skep_model::backup::{
+    BackupHistory, Details, Job, Lineage, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject,
+};
+use skep_model::task::TaskState;
 use skep_model::volume::Marker;
 use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::{NodeId, ServiceId};
 
 use super::progress;
 use super::run::{Run, Scene};
@@ -52,10 +56,7 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, names: &BTreeSet<Strin
         add(scene, run, name, part);
     }
     if names.contains(SWARM_STATE) || (!run.status.parts.is_empty() && !is_saving_state) {
-        let ancestors = scene.view.lineage().ancestors.into_keys().collect();
-        let job = Job::SaveState {
-            details: Details { ancestors, is_extra: run.spec.is_extra, ..details(scene, SWARM_STATE) },
-        };
+        let job = Job::SaveState { details: Details { is_extra: run.spec.is_extra, ..details(scene, SWARM_STATE) } };
         add_on_manager(scene, run, SWARM_STATE, job);
     }
 }
@@ -70,7 +71,8 @@ fn details(scene: &Scene<'_>, name: &str) -> Details {
     let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
     let misdated = last_good.filter(|last| last.moment > scene.plan.now() && scene.view.has_full_backups());
     let supersedes = Vec::from_iter(misdated.map(|last| last.id.clone()));
-    Details { swarm: scene.view.lineage().owner, supersedes, ..Details::default() }
+    let Lineage { owner, ancestors } = scene.view.lineage();
+    Details { swarm: owner, ancestors: ancestors.into_keys().collect(), supersedes, ..Details::default() }
 }
 
 pub(super) fn add(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: Result<Part, String>) {
@@ -123,8 +125,16 @@ fn volume_part(
     let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
     let had_files = is_compared && details.folder.is_some() && last_good.is_some_and(|last| last.files > 0);
     let commands = policies::commands(scene.view, scene.uses, name);
-    let job =
-        Job::Save { marker, method: policies::method(scene.uses, name), details, commands, dump_bytes, had_files };
+    let is_down =
+        |service: &ServiceId| scene.view.tasks_of_service(service).all(|task| task.status.state != TaskState::Running);
+    let method = match policies::method(scene.uses, name) {
+        // The deploy may be the one that mends the database.
+        Method::Hook { ref service, .. } if run.spec.is_extra && is_down(service) => {
+            Method::Paused { max_pause: DEFAULT_MAX_PAUSE }
+        }
+        method => method,
+    };
+    let job = Job::Save { marker, method, details, commands, dump_bytes, had_files };
     Ok(Part { node, job, has_begun: false })
 }
 

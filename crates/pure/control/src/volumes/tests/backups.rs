@@ -357,3 +357,13 @@ fn a_newer_image_is_installed_only_after_a_good_backup() {
         assert_eq!(world.serving_images(&id), pushed(running));
     }
 }
+
+#[test]
+fn a_requested_backup_saves_the_state_of_its_own_time() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |_| {});
+    world.back_up("earlier", SWARM_STATE);
+    world.back_up("run", "data");
+    world.save(SWARM_STATE);
+    assert!(world.run("run").parts.contains_key(SWARM_STATE));
+}
