@@ -2,7 +2,7 @@
 
 use skep_model::network::ENCRYPTED_OPTION;
 use skep_model::resource::Resource;
-use skep_model::service::{EndpointSpec, Mode, PortConfig};
+use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateState, UpdateStatus};
 use skep_model::stack::wish::{BlobWish, ServiceWish, StackWish};
 use skep_model::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};
 use skep_model::task::{FileTarget, TaskState, TaskStatus};
@@ -517,4 +517,20 @@ fn a_stack_that_takes_the_dashboards_port_is_warned() {
     let account = Intent::CreateAccount { name: "ada".into(), role: caller(ADMIN).role, password_hash: "hash".into() };
     swarm.ask("admin", &account).unwrap();
     assert!(is_warned(&mut swarm));
+}
+
+#[test]
+fn the_end_of_an_update_outdates_no_plan() {
+    let mut swarm = Swarm::with_shop();
+    swarm.update(ADMIN, "shop_web", |spec| spec.task.force_update += 1).unwrap();
+    let basis = stack_basis(swarm.view(), "shop");
+    let status = UpdateStatus {
+        state: UpdateState::Completed,
+        started_at: Timestamp::ZERO,
+        completed_at: None,
+        message: String::new(),
+    };
+    let change = Change::SetUpdateStatus { service_id: swarm.service("shop_web").id.clone(), status: Some(status) };
+    swarm.apply(&Batch::new(Timestamp::ZERO, vec![change])).unwrap();
+    assert_eq!(stack_basis(swarm.view(), "shop"), basis);
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use skep_model::reference::Reference;
 use skep_model::resource::Stored;
@@ -27,8 +28,8 @@ pub(super) struct Present<'a> {
     pub(super) good: Option<&'a Revision>,
 }
 
-/// Returns a text that changes with every deploy, its end, and every edit of a service. It is made of counters and
-/// times alone, so it tells nothing about a secret.
+/// Returns a text that changes with every deploy, its end, and every edit of a service. It has only the version of a
+/// task template, so it tells nothing about a secret.
 pub fn stack_basis(view: &View, stack: &str) -> String {
     let stored = view.get::<Stack>(stack);
     let revision = stored.as_ref().map_or_else(String::new, |stored| {
@@ -38,8 +39,13 @@ pub fn stack_basis(view: &View, stack: &str) -> String {
     if stored.is_some_and(|stored| !stored.spec.is_edited) {
         return revision;
     }
-    let newest = view.services_of(stack).map(|service| service.meta.version).max().unwrap_or(0);
-    format!("{revision}s{}v{newest}", view.services_of(stack).count())
+    // A service's own version also changes when the leader notes the progress of an update.
+    let mut edits = DefaultHasher::new();
+    for service in view.services_of(stack) {
+        let rest = ServiceSpec { task: Default::default(), ..service.spec.clone() };
+        format!("{} {} {rest:?}", service.id, service.spec_version).hash(&mut edits);
+    }
+    format!("{revision}s{:x}", edits.finish())
 }
 
 /// Checks the caller's role alone, before the daemon does expensive work for a request.
