@@ -45,7 +45,9 @@ test("buttons follow the role at once, and a new password ends the session", asy
   sh("mkdir target; skep backup target set $PWD/target");
   await open("Backups");
   await sees("There are no recent runs");
-  assert.deepEqual(await page.locator("main button").allInnerTexts(), ["Back up all"]);
+  await sees("Set policy");
+  const buttons = await page.locator("main button:not(th *)").allInnerTexts();
+  assert.deepEqual(buttons, ["Back up all", "CSV", "Set policy"]);
   await open("Profile");
   await press("Change your password");
   await confirm({ Current: "correct-horse", New: "battery-staple" });

@@ -43,6 +43,8 @@ struct Description {
     is_file: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ancestors: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    began_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     images: Vec<SavedImage>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -68,6 +70,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         folder,
         is_file,
         ancestors,
+        began_at,
         images,
         unsaved_images,
     } = details.clone();
@@ -83,6 +86,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         folder,
         is_file,
         ancestors,
+        began_at,
         images,
         unsaved_images,
         disk_bytes,
@@ -146,6 +150,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
         folder,
         is_file,
         ancestors,
+        began_at,
         images,
         unsaved_images,
         disk_bytes: _,
@@ -168,6 +173,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
             folder,
             is_file,
             ancestors,
+            began_at,
             images,
             unsaved_images,
         },

@@ -97,7 +97,10 @@ pub(crate) fn left_out_of_backups(view: &View) -> BTreeSet<String> {
     };
     let mut names = BTreeSet::from_iter(view.all::<Volume>().filter(is_left_out).map(|volume| volume.name.to_owned()));
     for service in view.services() {
-        let is_off = |mount: &HomedMount| Policy::of_mount(&service.spec, mount).is_ok_and(|policy| policy.is_off);
+        let is_off = |mount: &HomedMount| {
+            view.protection(&mount.name).is_none()
+                && Policy::of_mount(&service.spec, mount).is_ok_and(|policy| policy.is_off)
+        };
         names.extend(written_mounts(view, service).into_iter().filter(is_off).map(|mount| mount.name));
     }
     names

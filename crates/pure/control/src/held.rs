@@ -53,6 +53,7 @@ fn unrestored_folder(view: &View, task: &Task) -> Option<String> {
     written.find(|path| !restored.iter().any(|folder| mounts::is_within(path, folder)))
 }
 
+/// The revision of a rollback whose old data is in place or on its way there, until it has succeeded.
 pub(crate) fn returning_to<'a>(view: &'a View, stack: &str) -> Option<&'a Revision> {
     let status = view.get::<Stack>(stack)?.status;
     let has_swapped = |rollout: &&Rollout| {
@@ -66,6 +67,11 @@ pub(crate) fn returning_to<'a>(view: &'a View, stack: &str) -> Option<&'a Revisi
 
 /// Whether a task is of another release than the revision's. It must not touch the old data, nor its database.
 pub(crate) fn is_of_other(view: &View, revision: &Revision, task: &Task) -> bool {
+    // A later deploy releases each service when its gates have opened, so its migration comes first.
+    let rollout = view.get::<Stack>(&revision.stack).and_then(|stack| stack.status.rollout.as_ref());
+    if rollout.is_some_and(|it| it.revision > revision.number && it.begun.contains_key(&task.service_name)) {
+        return false;
+    }
     let Some(entry) = revision.content.services.get(&task.service_name) else { return true };
     let is_current = view.service(&task.service_id).is_some_and(|it| it.spec == entry.spec && it.is_current(task));
     !is_current && *task.spec != entry.spec.task

@@ -65,6 +65,14 @@ impl Source {
     /// The time of the last snapshot that counts. The clock of the lost swarm may have been a little ahead.
     fn last_moment(&self, now: Timestamp) -> Timestamp {
         let snapshots = self.listings.iter().flatten().flat_map(|listing| &listing.snapshots);
+        if self.until.is_some()
+            && self.listings.is_some()
+            && let Some(began_at) = self.state.details.began_at
+        {
+            let own = snapshots.filter(|it| it.details.swarm == self.state.details.swarm);
+            let under_way = own.filter(|it| it.details.began_at.is_some_and(|at| at <= began_at));
+            return under_way.map(|it| it.moment).fold(self.state.moment, Timestamp::max);
+        }
         self.until.unwrap_or_else(|| {
             snapshots.filter(|it| !it.is_from_future(now)).map(|it| it.moment).fold(now, Timestamp::max)
         })

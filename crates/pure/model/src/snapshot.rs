@@ -59,6 +59,9 @@ pub struct Details {
     /// The swarms from which its swarm was restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
+    /// Start of its run. It ties a volume's snapshot to the state's, whose moment is earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_at: Option<Timestamp>,
     /// For the swarm's state, the images that only the nodes have. For a snapshot of an image, that image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<SavedImage>,

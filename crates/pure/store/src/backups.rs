@@ -2,6 +2,7 @@
 
 use skep_model::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey, Stored};
+use skep_model::storage::is_within;
 use skep_model::volume::Volume;
 
 use crate::{Change, Format, View};
@@ -17,6 +18,12 @@ impl View {
 
     pub fn protection(&self, volume: &str) -> Option<&Protection> {
         self.get::<Protection>(volume).map(|stored| stored.spec)
+    }
+
+    /// The volumes that stand for this folder, for a part of it or for one above it, on any host.
+    pub fn volumes_of_folder<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = &'a str> {
+        let overlaps = move |other: &String| is_within(other, folder) || is_within(folder, other);
+        self.all::<Protection>().filter(move |it| it.spec.folder.as_ref().is_some_and(overlaps)).map(|it| it.name)
     }
 
     /// Returns the change that stores the policy of a volume, which must have a record.

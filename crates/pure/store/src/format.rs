@@ -107,6 +107,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Contents.resources", Needs::of_managers(Format(2))),
         ("Contents.worker_format", Needs::of_managers(Format(2))),
         ("Details.ancestors", Needs::of_managers(Format::THIRD)),
+        ("Details.began_at", Needs::of_managers(Format::THIRD)),
         ("Details.folder", Needs::of_managers(Format::THIRD)),
         ("Details.images", Needs::of_managers(Format::THIRD)),
         ("Details.is_extra", Needs::of_managers(Format::THIRD)),

@@ -71,3 +71,19 @@ fn a_folder_whose_disk_is_gone_is_no_backup_and_a_rehearsal_spares_a_share() {
     swarm.sh(&format!("{recover} --production --force")).ok();
     assert_eq!(on(2, "cat /srv/data/rows"), "node1");
 }
+
+#[test]
+fn the_folders_of_two_hosts_with_one_path_are_not_restored_over_each_other() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
+    swarm.set_target("$PWD/target");
+    for host in [1, 2] {
+        swarm.lab.on(host, &["sh", "-ec", "mount -t tmpfs x /srv; mkdir /srv/data; touch /srv/data/rows"]).ok();
+        let folder = "--mount type=bind,src=/srv/data,dst=/data --label skep.volume.folders=/srv/data";
+        let flags = format!("-d --no-resolve-image --name db{host} --constraint node.hostname==node{host} {folder}");
+        swarm.sh(&format!("docker service create {flags} busybox sleep 1d")).ok();
+    }
+    swarm.soon("skep volume ls --format {{.State}} | xargs", "ready ready");
+    swarm.sh("skep backup now").ok();
+    swarm.says("skep backup recover $PWD/target --recovery-key-file key --dry-run", "has the files of another host");
+    swarm.sh("skep backup restore -f $(skep volume ls -q | grep db2) --node node1").fails("choose another node");
+}

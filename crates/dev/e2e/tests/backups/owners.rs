@@ -74,3 +74,16 @@ fn a_recovery_takes_the_data_of_a_recovered_swarm_that_was_lost_before_its_first
     swarm.sh("docker swarm leave --force; mv target/_swarm later; mv state target/_swarm").ok();
     swarm.says(&format!("{recover}; docker exec db.1 cat /data/rows"), "friday");
 }
+
+#[test]
+fn an_emptied_target_counts_as_new_and_an_earlier_state_gets_the_data_of_its_own_backup() {
+    let Some(swarm) = production() else { return };
+    swarm.sh("mv target lost; mkdir target; skep backup target set $PWD/target --keep last=9 --schedule @yearly").ok();
+    swarm.await_status("data pending @yearly");
+    swarm.sh("for _ in 1 2 3; do skep backup now; done; test -d target/_images").ok();
+    let states = swarm.snapshots("_swarm");
+    // As a retention that keeps fewer states than snapshots of the volume.
+    swarm.sh(&format!("rm target/_swarm/snapshots/{}*", states[1])).ok();
+    let plan = format!("skep backup recover $PWD/target --recovery-key-file key --dry-run --snapshot {}", states[0]);
+    swarm.says(&plan, &format!("data is snapshot {:.8}", swarm.snapshots("data")[0]));
+}

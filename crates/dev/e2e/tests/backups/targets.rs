@@ -102,7 +102,7 @@ fn s3_and_the_recovery_key_give_a_new_swarm_the_stack_and_its_data() {
     let new_host = format!("unix://{}", swarm.lab.socket(2));
     swarm.export("DOCKER_HOST", &new_host);
     let restore = format!("skep swarm restore --from {} --recovery-key-file key", target.for_skep);
-    swarm.sh(&format!("{restore} --advertise-addr $NODE2")).ok();
+    swarm.sh(&format!("{restore} --production --advertise-addr $NODE2")).ok();
     swarm.lab.await_node(2, 1, "Down");
     assert_eq!(swarm.container(2, "shop_db"), "", "the task waits for its data");
     swarm.sh("skep volume restore --all --force").ok();

@@ -56,8 +56,8 @@ fn answers_match_the_openapi_description() {
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
     };
-    // These two need a registry and a provider of single sign-on.
-    let left_out = ["/skep/services/{id}/image", "/skep/sign-in/oidc"];
+    // These need a registry, a provider of single sign-on, and a restored swarm.
+    let left_out = ["/skep/services/{id}/image", "/skep/sign-in/oidc", "/skep/recovery"];
     let reads = description["paths"].as_object().unwrap().keys().filter(|path| !left_out.contains(&path.as_str()));
     let writes = [
         ("/skep/tokens", r#"{"Name":"b","Role":"admin"}"#),

@@ -132,7 +132,9 @@ fn restore(release: &str, fill: impl FnOnce(&mut Shell)) -> Option<(Shell, Upgra
     shell.sh("$OLD swarm backup swarm.backup; docker swarm leave --force").ok();
     hosts.install(&shell.lab, 1, &new_program());
     shell.sh("skep swarm restore --advertise-addr $NODE1 swarm.backup").ok();
-    eventually(LATER, "the restored swarm is converted", || is_converted(&shell.lab, 1));
+    // A state that has resources gets the newest format before its manager starts, with the record of its restore.
+    let has_record = || shell.lab.api("GET", "/skep/recovery", &serde_json::Value::Null).0 == 200;
+    eventually(LATER, "the restored swarm is converted", || is_converted(&shell.lab, 1) || has_record());
     Some((shell, hosts))
 }
 

@@ -62,6 +62,7 @@ impl RecoverArgs {
         plan.iter().for_each(|sentence| println!("{}", plain(sentence)));
         if self.dry_run {
             println!("Nothing was changed.");
+            ensure!(!plan.iter().any(|sentence| sentence.starts_with("MISSING:")), "not everything would come back");
             return Ok(());
         }
         let end = follow(api, Duration::from_secs(self.wait)).await?;

@@ -111,6 +111,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
         is_extra: true,
         folder: Some("/srv".to_owned()),
         is_file: false,
+        began_at: Some(Timestamp(5)),
         ancestors: vec!["lost".to_owned()],
         images: vec![Default::default()],
         unsaved_images: [("app".to_owned(), "gone".to_owned())].into(),
@@ -136,7 +137,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     assert_eq!(stored["paths"], serde_json::json!(["/_data"]));
     assert_eq!(
         stored["description"],
-        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","revision":7,"companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192,"is_extra":true,"folder":"/srv","ancestors":["lost"],"images":[{"name":"","id":"","snapshot":"","bytes":0}],"unsaved_images":{"app":"gone"}}"#
+        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","revision":7,"companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192,"is_extra":true,"folder":"/srv","ancestors":["lost"],"began_at":5,"images":[{"name":"","id":"","snapshot":"","bytes":0}],"unsaved_images":{"app":"gone"}}"#
     );
     let paused = fixture.back_up().unwrap();
     let dump = snapshot_of(execute(&fixture.dump_job(), Cursor::new(hook::end(0))).unwrap());

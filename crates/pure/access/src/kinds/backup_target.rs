@@ -87,7 +87,8 @@ pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> 
     let place = wanted.target.to_string();
     let resource = Resource::new(slot.resource_name(), wanted);
     // The time of its creation tells the leader which backups went to an earlier target.
-    let changes = match replaced.and_then(|_| view.delete::<BackupTarget>(slot.resource_name())) {
+    let emptied = present.filter(|_| content == TargetContent::New);
+    let changes = match replaced.or(emptied).and_then(|_| view.delete::<BackupTarget>(slot.resource_name())) {
         Some(removal) => vec![removal, Change::Put(Box::new(resource))],
         None => vec![view.put(resource)],
     };

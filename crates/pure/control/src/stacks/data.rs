@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::backup::{BackupRun, JobResult, ReleaseBackup, TargetSlot, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack};
+use skep_model::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack, StackStatus};
 use skep_model::task::TaskState;
 use skep_store::{Change, View};
 
@@ -78,6 +78,18 @@ pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str)
     None
 }
 
+/// Records that a rollback has put its data in place. The newer release's migrations go at once, so that the next
+/// deploy runs them again even if the rollback fails.
+pub(super) fn note_swap(plan: &mut Plan, view: &View, stack: &str, status: &mut StackStatus) {
+    let Some(revision) = returning_to(view, stack).filter(|it| status.has_data_of != Some(it.number)) else { return };
+    status.has_data_of = Some(revision.number);
+    let jobs = view.services_of(stack).filter(|service| service.spec.mode.is_job());
+    for job in jobs.filter(|job| !revision.content.services.contains_key(&job.spec.name)) {
+        plan.remove_if_possible(Change::RemoveService { service_id: job.id.clone() });
+    }
+}
+
+/// Returns sentences on the data that a failed rollback has replaced. The newer release must not return to that.
 pub(super) fn replaced(revision: &Revision) -> Vec<String> {
     let DataStep::Restore(volumes) = &revision.data_step else { return Vec::new() };
     let describe = |name| format!("{name} has its old data: `skep volume undo {name}` brings the newer back.");

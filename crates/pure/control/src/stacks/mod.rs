@@ -65,7 +65,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
 
 fn advance(plan: &mut Plan, view: &View, dirty: &Dirty, stack: &Stored<'_, Stack>, ids: &mut dyn IdSource) {
     let mut status = stack.status.clone();
-    status.has_data_of = crate::held::returning_to(view, stack.name).map(|revision| revision.number);
+    data::note_swap(plan, view, stack.name, &mut status);
     let is_interrupted = stack.spec.is_edited || stack.spec.is_removed;
     let is_current = status.rollout.as_ref().is_some_and(|rollout| rollout.revision == stack.spec.wanted);
 
@@ -128,12 +128,14 @@ fn step(
     let next = match rollout.phase.clone() {
         Phase::Fetching | Phase::BackingUp(_) | Phase::Restoring(_) => prepared.unwrap_or_else(|| {
             *rollout = enter(wanted.number, Phase::Applying, plan.now());
-            status.has_data_of.take_if(|number| *number != wanted.number);
+
             apply::step(plan, view, dirty, wanted, rollout, ids)
         }),
         Phase::Applying => apply::step(plan, view, dirty, wanted, rollout, ids),
         Phase::TakingBack { to, failure } => rollback::step(plan, view, wanted, to, &failure, rollout, ids),
     };
+    let has_reached_all = rollout.phase == Phase::Applying && rollout.begun.len() == wanted.content.services.len();
+    status.has_data_of.take_if(|number| *number != wanted.number && has_reached_all);
     let outcome = match next {
         Next::Wait => return,
         Next::End(outcome) => outcome,

@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use skep_backup::{Action, Backup, Outcome, Repository, Source};
 use skep_control::stacks::images_in_use;
 use skep_image::{ImageId, ProgressSender};
-use skep_model::backup::{
-    BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SWARM_STATE, SavedImage, Snapshot, TargetSlot,
-};
+use skep_model::backup::{BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot};
 use skep_model::images::pin_of;
 use skep_store::View;
 use tokio_util::io::ReaderStream;
@@ -37,15 +35,16 @@ impl Work {
     }
 
     /// Saves the images that the target lacks, and adds all to the details. One that fails costs the state no backup.
-    pub(super) async fn with_images(&self, view: &View, details: &Details) -> Result<Details> {
+    pub(super) async fn with_images(
+        &self,
+        view: &View,
+        details: &Details,
+        mut saved: Vec<SavedImage>,
+    ) -> Result<Details> {
         let mut details = details.clone();
         if !view.has_full_backups() {
             return Ok(details);
         }
-        let mut saved = match self.last_state(view).filter(|last| last.details.swarm == details.swarm) {
-            Some(last) => last.details.images.clone(),
-            None => self.saved_images(&details.swarm).await?,
-        };
         for (name, is_unpublished) in images_in_use(view) {
             let pin = pin_of(name).filter(|pin| is_unpublished || saved.iter().any(|image| image.id == *pin));
             let id = match pin {
@@ -72,14 +71,6 @@ impl Work {
         Ok(details)
     }
 
-    /// The last state in this job's target, unless a test restore has failed. Its images need no listing.
-    fn last_state<'a>(&self, view: &'a View) -> Option<&'a Snapshot> {
-        let is_own =
-            |slot: &TargetSlot| view.backup_target(*slot).is_some_and(|it| it.spec.target == self.processes.target);
-        let history = view.backup_history(TargetSlot::BOTH.into_iter().find(is_own)?, SWARM_STATE)?;
-        history.last_good.as_ref().filter(|_| history.upkeep_failure.is_none())
-    }
-
     async fn find_on_nodes(&self, view: &View, name: &str) -> Result<Option<ImageId>> {
         let (Some(member), Ok(name)) = (self.member.upgrade(), name.parse()) else { return Ok(None) };
         let found = self.processes.cancel.run_until_cancelled(Box::pin(only_on_nodes(&member, view, &name))).await;
@@ -87,7 +78,8 @@ impl Work {
     }
 
     /// Another swarm's do not count, because that swarm may remove them.
-    async fn saved_images(&self, swarm: &str) -> Result<Vec<SavedImage>> {
+    /// The target is asked each time: its disk may have been changed.
+    pub(super) async fn saved_images(&self, swarm: &str) -> Result<Vec<SavedImage>> {
         let action = Action::Catalog { key: self.recovery_key()?, names: vec![IMAGES.to_owned()] };
         // Without a listing the images are saved again, by jobs that wait longer for the target.
         let Ok(Outcome::Catalog { repositories }) = self.processes.perform(action, Input::Nothing).await else {

@@ -121,13 +121,16 @@ impl Work {
         let manager = self.member.upgrade().and_then(|member| member.manager());
         let manager = manager.ok_or("cannot back up the swarm's state: this node is no longer a manager")?;
         let key = BackupKey { passphrase: self.order.password.expose().to_owned(), ..BackupKey::default() };
-        let sealed = self.processes.cancel.run_until_cancelled(manager.backup(key)).await.ok_or(CANCELLED)?;
-        let view = manager.view();
-        drop(manager);
+        let seal = async move {
+            let sealed = self.processes.cancel.run_until_cancelled(manager.backup(key)).await;
+            sealed.map(|sealed| (sealed, manager.view()))
+        };
+        let (sealed, saved) = tokio::join!(seal, self.saved_images(&details.swarm));
+        let (sealed, view) = sealed.ok_or(CANCELLED)?;
         let parts = sealed.map_err(|error| format!("cannot back up the swarm's state: {}", sentence(&error)))?;
         let parts: Vec<Vec<u8>> = blocking(move || parts.collect()).await;
         let source = Source::Hook { file_name: SWARM_STATE_FILE.to_owned(), moment: self.moment };
-        let details = self.with_images(&view, details).await?;
+        let details = self.with_images(&view, details, saved?).await?;
         self.back_up(source, &details, Input::Parts(&parts)).await
     }
 

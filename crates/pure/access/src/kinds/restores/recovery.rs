@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::backup::{Lineage, Restoration, Snapshot, dependable};
+use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
+use skep_model::stack::{DataStep, Stack};
 use skep_model::volume::Volume;
 use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_store::View;
@@ -14,6 +16,7 @@ use super::choose::Catalog;
 use super::source::in_place;
 use crate::facts::Listing;
 use crate::kinds::backups::list;
+use crate::volume_use::written_mounts;
 
 /// Time after a state in which snapshots of volumes belong to it. They get their moment after their upload.
 const SAME_BACKUP: Duration = Duration::from_mins(30);
@@ -85,7 +88,14 @@ impl RecoveryChoice {
         let mut open =
             BTreeSet::from_iter(view.all::<Volume>().filter(|it| it.status.home.node().is_some()).map(|it| it.name));
         // The newest first, so that the old snapshot of a former companion holds no volume back.
-        let mut choices = Vec::from_iter(open.iter().map(|name| (*name, catalog.in_place(name, ""))));
+        let returned = rolled_back(view);
+        let mut choices =
+            Vec::from_iter(open.iter().map(|name| match (catalog.in_place(name, ""), returned.get(name)) {
+                (Ok(newest), Some((at, id))) if newest.snapshots[name].moment < *at => {
+                    (*name, catalog.in_place(name, id))
+                }
+                (newest, _) => (*name, newest),
+            }));
         choices
             .sort_by_key(|(name, choice)| std::cmp::Reverse(choice.as_ref().ok().map(|it| it.snapshots[name].moment)));
         let is_off = crate::volume_use::left_out_of_backups(view);
@@ -105,7 +115,7 @@ impl RecoveryChoice {
                         .map(|(name, snapshot)| Ok((name.to_owned(), in_place(view, name, snapshot, "", None)?)))
                         .collect()
                 });
-                match group {
+                match group.and_then(|group| check_folders(view, &group).map(|()| group)) {
                     Ok(group) => chosen.add(group, &mut open),
                     Err(reason) => chosen.missing.push(format!("The volume {name} cannot come back: {reason}.")),
                 }
@@ -128,4 +138,38 @@ impl RecoveryChoice {
         }
         self.groups.push(group);
     }
+}
+
+/// The volumes to which the last revision of a stack has given old data, with the time and the snapshot's id. An earlier
+/// backup has the data of the release that was undone.
+fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
+    let of_stack = |stack: Stored<'_, Stack>| {
+        let number = stack.status.has_data_of.or_else(|| Some(view.last_good(stack.name)?.number))?;
+        let DataStep::Restore(volumes) = &view.revision(stack.name, number)?.data_step else { return None };
+        let at = stack.status.ended.get(&number).map(|ended| ended.at).or(stack
+            .status
+            .rollout
+            .as_ref()
+            .map(|it| it.since))?;
+        Some(volumes.iter().map(move |(name, source)| (name.as_str(), (at, source.snapshot.id.as_str()))))
+    };
+    view.all::<Stack>().filter_map(of_stack).flatten().collect()
+}
+
+/// One host cannot have two hosts' files at one path. A folder that a service uses goes first.
+fn check_folders(view: &View, group: &BTreeMap<String, Restoration>) -> Result<(), String> {
+    let home = |name: &str| view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
+    let is_unused =
+        |name: &str| view.services().flat_map(|it| written_mounts(view, it)).all(|mount| mount.name != name);
+    for (name, folder) in group.iter().filter_map(|(name, source)| Some((name.as_str(), source.folder.as_ref()?))) {
+        let mut others =
+            view.volumes_of_folder(folder).filter(|other| home(other).is_some() && home(other) != home(name));
+        if let Some(other) = others.find(|other| (is_unused(other), home(other)) < (is_unused(name), home(name))) {
+            return Err(format!(
+                "{other} has the files of another host in {folder}. Join a further host, and run `skep backup restore \
+                 {name} --node NODE`"
+            ));
+        }
+    }
+    Ok(())
 }

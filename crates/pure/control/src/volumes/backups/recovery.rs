@@ -66,6 +66,7 @@ fn follow_run(view: &View, step: &mut RecoveryStep) {
     };
 }
 
+/// Takes the volumes out of a step that have got data, or were given up, since the recovery began.
 fn leave_other_data(view: &View, step: &mut RecoveryStep) {
     let Work::Restore { volumes, .. } = &mut step.work else { return };
     volumes.retain(|name, _| view.awaits_recovery(name));

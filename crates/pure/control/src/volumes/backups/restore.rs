@@ -27,6 +27,8 @@ pub(super) fn begin(
 ) -> Result<(), String> {
     let nodes = choose_nodes(scene, volumes, requested)?;
     for ((name, Restoration { from, snapshot, folder, loader }), node) in volumes.iter().zip(nodes) {
+        let is_known =
+            folder.as_ref().map_or(Ok(false), |folder| shares_folder(scene, name, folder, snapshot, &node))?;
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
             let (id, mut labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
             labels.remove(FOLDER_LABEL);
@@ -46,6 +48,7 @@ pub(super) fn begin(
             labels,
             folder: folder.clone(),
             spares_folder: folder.is_some()
+                && !is_known
                 && (scene.view.is_rehearsal() || super::recovery::has_run(scene.plan.view(), &run.name)),
             load: loader.as_ref().map(|loader| loader.load.clone()),
         };
@@ -53,6 +56,25 @@ pub(super) fn begin(
         scene.records.replace(vec![volume]);
     }
     Ok(())
+}
+
+/// Whether another volume stands for the folder on this node. Fails if that one has the files of another host.
+fn shares_folder(
+    scene: &Scene<'_>,
+    name: &str,
+    folder: &str,
+    snapshot: &Snapshot,
+    node: &NodeId,
+) -> Result<bool, String> {
+    let is_here = |name: &str| scene.records.get(name).is_some_and(|volume| volume.status.home.node() == Some(node));
+    let Some(other) = scene.view.volumes_of_folder(folder).find(|other| *other != name && is_here(other)) else {
+        return Ok(false);
+    };
+    let last_good = scene.histories.get(other).and_then(|history| history.last_good.as_ref());
+    if is_here(name) || last_good.is_some_and(|last| last.host == snapshot.host) {
+        return Ok(true);
+    }
+    Err(format!("{folder} on {} has the data of {other}; choose another node with --node", node_name(scene.view, node)))
 }
 
 /// Returns a node for each volume. The volumes of a group get the same.

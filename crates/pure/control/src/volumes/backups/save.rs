@@ -72,7 +72,8 @@ fn details(scene: &Scene<'_>, name: &str) -> Details {
     let misdated = last_good.filter(|last| last.moment > scene.plan.now() && scene.view.has_full_backups());
     let supersedes = Vec::from_iter(misdated.map(|last| last.id.clone()));
     let Lineage { owner, ancestors } = scene.view.lineage();
-    Details { swarm: owner, ancestors: ancestors.into_keys().collect(), supersedes, ..Details::default() }
+    let began_at = scene.view.has_full_backups().then(|| scene.plan.now());
+    Details { swarm: owner, began_at, ancestors: ancestors.into_keys().collect(), supersedes, ..Details::default() }
 }
 
 pub(super) fn add(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: Result<Part, String>) {
