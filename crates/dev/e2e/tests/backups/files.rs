@@ -87,3 +87,24 @@ fn the_folders_of_two_hosts_with_one_path_are_not_restored_over_each_other() {
     swarm.says("skep backup recover $PWD/target --recovery-key-file key --dry-run", "has the files of another host");
     swarm.sh("skep backup restore -f $(skep volume ls -q | grep db2) --node node1").fails("choose another node");
 }
+
+#[test]
+fn the_folder_of_a_renamed_stack_comes_back_with_its_newest_files() {
+    let Some(swarm) = Swarm::of(Lab::hosts(2)) else { return };
+    swarm.sh("docker swarm init --advertise-addr $NODE1").ok();
+    swarm.set_target("$PWD/target");
+    for host in [1, 2] {
+        swarm.lab.on(host, &["mount", "-t", "tmpfs", "x", "/srv"]).ok();
+    }
+    let compose = "services: {db: {image: busybox, command: sleep 1d, init: true, volumes: ['/srv/data:/data']}}";
+    for name in ["shop", "store"] {
+        let project = Project::new(&swarm, name, compose);
+        project.deploy(0);
+        project.inside("db", &format!("echo {name} >>/data/rows"));
+        swarm.sh(&format!("skep backup now --stack {name}; skep stack rm {name}")).ok();
+    }
+    let recover = "DOCKER_HOST=$HOST2 skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2";
+    let plan = swarm.sh(recover).ok();
+    assert!(!plan.contains("(5 bytes)"), "{plan}");
+    assert_eq!(swarm.lab.on(2, &["cat", "/srv/data/rows"]).ok(), "shop\nstore");
+}

@@ -98,6 +98,9 @@ fn order_and_back_up(cluster: &Cluster) {
     let states =
         "echo [$(skep backup status --format '{{.Protection}} {{.TestRestore}}' | grep -cv '^protected.*ago')]";
     cluster.soon(states, "[0]");
+    // A host that dies in the upkeep leaves a lock, for which the next backup waits 100 seconds.
+    let runs = "curl -sS --unix-socket ${HOST1#unix://} http://skep/skep/backup-runs";
+    cluster.soon(&format!(r#"echo [$({runs} | grep -c '"EndedAt":""')]"#), "[0]");
 }
 
 fn assert_is_back(cluster: &Cluster, orders: usize, certificate: &str) {

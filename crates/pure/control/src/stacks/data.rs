@@ -55,7 +55,10 @@ pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str)
     let names = run.spec.work.volumes();
     if let Some((name, reason)) = run.status.failures.iter().find(|(name, _)| names.contains(name.as_str())) {
         return fail(match run.spec.work.is_restore() {
-            true => format!("the restore of {name} failed: {reason}"),
+            true => {
+                let reasons = BTreeSet::from_iter(run.status.failures.values().map(String::as_str));
+                format!("the restore of its volumes failed: {}", Vec::from_iter(reasons).join("; "))
+            }
             false => format!(
                 "the backup of {name} before the deploy failed: {reason}. `skep deploy --no-backup` does without it"
             ),

@@ -121,10 +121,19 @@ impl RecoveryChoice {
                 }
             }
         }
+        // Where folders overlap, the newest files must arrive last.
+        chosen.groups.reverse();
         chosen
     }
 
     fn add(&mut self, mut group: BTreeMap<String, Restoration>, open: &mut BTreeSet<&str>) {
+        // Several stacks can have one folder, as after a rename. All get its newest snapshot, which was chosen first.
+        for source in group.values_mut().filter(|source| source.folder.is_some() && source.loader.is_none()) {
+            let mut chosen = self.groups.iter().flat_map(BTreeMap::values);
+            if let Some(newer) = chosen.find(|other| other.folder == source.folder) {
+                source.clone_from(newer);
+            }
+        }
         for (name, Restoration { snapshot, folder, .. }) in &mut group {
             // With this list in every step, the record would grow with the square of the volumes.
             snapshot.details.stack_volumes.clear();
@@ -140,7 +149,7 @@ impl RecoveryChoice {
     }
 }
 
-/// The volumes to which the last revision of a stack has given old data, with the time and the snapshot's id. An earlier
+/// The volumes to which a stack's last revision has given old data, with the time and the snapshot's id. An earlier
 /// backup has the data of the release that was undone.
 fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
     let of_stack = |stack: Stored<'_, Stack>| {

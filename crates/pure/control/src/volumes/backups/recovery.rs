@@ -28,11 +28,16 @@ pub(super) fn advance(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
     let mut recovery = stored.clone();
     recovery.steps.iter_mut().for_each(|step| follow_run(view, step));
     let mut running = recovery.steps.iter().filter(|step| matches!(step.state, StepState::Running(_))).count();
+    // Folders can overlap, so they go one after the other.
+    let mut is_folder_ahead = false;
     for step in &mut recovery.steps {
         if matches!(step.state, StepState::Waiting | StepState::Failed(_)) {
             leave_other_data(view, step);
         }
-        if step.state == StepState::Waiting && running < MAX_RUNNING && scene.manager().is_some() {
+        let has_folder = step.work.restorations().into_iter().flatten().any(|(_, source)| source.folder.is_some());
+        let has_turn = !(has_folder && is_folder_ahead);
+        is_folder_ahead |= has_folder && matches!(step.state, StepState::Waiting | StepState::Running(_));
+        if step.state == StepState::Waiting && has_turn && running < MAX_RUNNING && scene.manager().is_some() {
             let mut run = Run::new(scene, step.work.clone());
             run.spec.is_requested = true;
             step.state = StepState::Running(run.name.clone());

@@ -26,9 +26,14 @@ pub(super) fn begin(
     requested: Option<&NodeId>,
 ) -> Result<(), String> {
     let nodes = choose_nodes(scene, volumes, requested)?;
+    let is_recovery = super::recovery::has_run(scene.plan.view(), &run.name);
     for ((name, Restoration { from, snapshot, folder, loader }), node) in volumes.iter().zip(nodes) {
         let is_known =
-            folder.as_ref().map_or(Ok(false), |folder| shares_folder(scene, name, folder, snapshot, &node))?;
+            match folder.as_ref().map_or(Ok(false), |folder| shares_folder(scene, name, folder, snapshot, &node)) {
+                // A recovery has only folders of one host at each path.
+                Err(_) if is_recovery => true,
+                found => found?,
+            };
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
             let (id, mut labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
             labels.remove(FOLDER_LABEL);
@@ -47,9 +52,7 @@ pub(super) fn begin(
             marker,
             labels,
             folder: folder.clone(),
-            spares_folder: folder.is_some()
-                && !is_known
-                && (scene.view.is_rehearsal() || super::recovery::has_run(scene.plan.view(), &run.name)),
+            spares_folder: folder.is_some() && !is_known && (scene.view.is_rehearsal() || is_recovery),
             load: loader.as_ref().map(|loader| loader.load.clone()),
         };
         run.status.parts.insert(name.clone(), Part { node, job, has_begun: false });
