@@ -38,7 +38,8 @@ fn a_rollback_with_data_returns_to_the_rows_before_the_migration_and_sets_later_
     shop.exits(0, "skep stack rollback shop --with-data --force");
     // A state from after the rollback must not meet the data that it has undone.
     swarm.sh("skep backup now; mkdir mixed; mv before mixed/shop_data").ok();
-    swarm.soon("cp -a target/_swarm mixed; echo copied", "copied");
+    swarm.await_idle();
+    swarm.sh("cp -a target/_swarm mixed").ok();
     swarm.says("skep backup recover $PWD/mixed --recovery-key-file key --dry-run | grep shop_data", "(31 bytes)");
     assert_eq!(shop.inside("app", "cat /data/rows"), "schema v1\nstart v1\nearly order\nstart v1");
     shop.deploy(0);
