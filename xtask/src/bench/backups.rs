@@ -42,7 +42,7 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
     Ok(())
 }
 
-/// One volume and one target.
+/// The measurement of a volume with one target.
 struct Case<'a> {
     lab: &'a Lab<'a>,
     disk: &'a Path,

@@ -252,7 +252,7 @@ pub struct RestoreWish {
     pub slot: TargetSlot,
     /// The beginning of the name of the swarm whose snapshots count, in place of this swarm's.
     pub swarm: String,
-    /// One file or folder of the volume, in place of all.
+    /// The path of the only file or folder to restore.
     pub path: String,
     /// The command that loads a dump, in place of the label's.
     pub load: String,

@@ -73,7 +73,7 @@ pub struct Details {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SavedImage {
-    /// As a service names it.
+    /// The name that a service uses.
     pub name: String,
     pub id: String,
     /// Id of its snapshot in the repository of images.

@@ -85,7 +85,7 @@ impl Notifier {
         let stored = view.only::<SentAlerts>();
         let alerts = self.alerts.get_or_insert_with(|| Alerts::resume(&stored));
         self.next_change = alerts.update(present, settings.duration(ALERTS_DELAY), now);
-        // What was a problem only during a rehearsal must not be sent after it.
+        // The alerts of a rehearsal must not be sent after it.
         if std::mem::replace(&mut self.was_passive, view.is_passive()) && !view.is_passive() {
             *alerts = Alerts::resume(&stored);
             self.next_change = alerts.update(present, settings.duration(ALERTS_DELAY), now);

@@ -8,7 +8,7 @@ use crate::deploy::project::Project;
 
 const MANUAL: &str = include_str!("../../../../../docs/howto/backing-up-volumes.md");
 
-/// As in the official images, a new database is set up behind a closed port, and a first script fills it.
+/// The server's script sets a new database up behind a closed port and fills it, as the official images do.
 const POSTGRES: &str = "
     [ -e /data/PG_VERSION ] || {
         initdb -U postgres --auth trust --locale C --no-sync

@@ -82,7 +82,7 @@ fn an_emptied_target_counts_as_new_and_an_earlier_state_gets_the_data_of_its_own
     swarm.await_status("data pending @yearly");
     swarm.sh("for _ in 1 2 3; do skep backup now; done; test -d target/_images").ok();
     let states = swarm.snapshots("_swarm");
-    // As a retention that keeps fewer states than snapshots of the volume.
+    // A retention can keep fewer states than snapshots of the volume.
     swarm.sh(&format!("rm target/_swarm/snapshots/{}*", states[1])).ok();
     let plan = format!("skep backup recover $PWD/target --recovery-key-file key --dry-run --snapshot {}", states[0]);
     swarm.says(&plan, &format!("data is snapshot {:.8}", swarm.snapshots("data")[0]));

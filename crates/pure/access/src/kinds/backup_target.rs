@@ -55,7 +55,7 @@ pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> 
     }
     let (present, other) = (stored(view, slot), stored(view, slot.other()));
     let fresh_key = RecoveryKey::new(request.facts.keys[0]);
-    // One key opens both targets.
+    // Both targets have the same key.
     let wanted = settings(wish, present, other.map_or(&fresh_key, |other| &other.key))
         .map_err(|invalid| Denied::BadRequest(invalid.0))?;
     if other.is_some_and(|other| is_same_place(&other.target, &wanted.target)) {

@@ -64,7 +64,7 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     Ok(admitted.warning(consequences).warning(notes))
 }
 
-/// Of a stack, the volumes are restored that can be. `notes` gets a sentence on each of the others.
+/// A stack gets the volumes that can be restored. `notes` gets a sentence on each of the others.
 fn restorations(
     view: &View,
     wish: &RestoreWish,

@@ -195,7 +195,7 @@ pub struct RecoveryRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SnapshotFile {
-    /// From the volume's root.
+    /// The path from the volume's root.
     pub path: String,
     /// `file`, `folder`, `link` or `special`.
     pub kind: String,

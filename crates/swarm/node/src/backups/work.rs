@@ -1,4 +1,4 @@
-//! One job on this host, with the steps that all kinds share.
+//! A backup job on this host, with the steps that all kinds share.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

@@ -165,7 +165,7 @@ fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
     view.all::<Stack>().filter_map(of_stack).flatten().collect()
 }
 
-/// One host cannot have two hosts' files at one path. A folder that a service uses goes first.
+/// Refuses a folder whose path gets another host's files. A folder that a service uses goes first.
 fn check_folders(view: &View, group: &BTreeMap<String, Restoration>) -> Result<(), String> {
     let home = |name: &str| view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
     let is_unused =

@@ -25,7 +25,7 @@ pub(super) fn with_companions(scene: &Scene<'_>, names: &BTreeSet<String>) -> BT
     let stack = |name: &str| stack_of(scene.uses, scene.records.get(name)?);
     let stacks = BTreeSet::from_iter(names.iter().filter_map(|name| stack(name)));
     let scheduled = scene.histories.iter().filter(|(_, history)| history.schedule.is_some()).map(|(name, _)| name);
-    // One that is out of reach fails by its own schedule.
+    // A volume that is out of reach fails by its own schedule.
     let at_hand = scheduled.filter(|name| scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view)));
     let of_stacks = at_hand.filter(|name| stack(name).is_some_and(|own| stacks.contains(&own)));
     let whole = BTreeSet::from_iter(of_stacks.chain(names).cloned());
