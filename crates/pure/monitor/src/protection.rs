@@ -77,6 +77,8 @@ fn saved(view: &View, name: &str, kind: &str, is_taken_along: bool, now: Timesta
         (FAILING, format!("In the second target: {}", second.summary))
     } else if first.last_good.is_none() {
         ("pending", "It has no backup yet: `skep backup now` makes one.".to_owned())
+    } else if second.last_good.is_none() && view.backup_target(TargetSlot::Second).is_some() {
+        ("pending", "The second target has no backup of it yet: `skep backup now` makes one.".to_owned())
     } else {
         ("protected", String::new())
     };
@@ -108,7 +110,10 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     let mut row = saved(view, name, kind, false, now);
     row.stack = volume.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default();
     row.node = volume.status.home.node().map(|home| hostname(view, home)).unwrap_or_default();
-    let Some(last) = last_good(view, name).filter(|_| row.protection == "protected") else { return row };
+    let Some(last) = last_good(view, name).filter(|_| ["pending", "protected"].contains(&row.protection.as_str()))
+    else {
+        return row;
+    };
     let is_behind = |other: &&String| {
         view.backup_history(TargetSlot::First, other).is_some()
             && last_good(view, other).is_none_or(|it| it.moment < last.moment)
