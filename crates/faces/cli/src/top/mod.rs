@@ -6,6 +6,8 @@ mod pages;
 mod requests;
 mod screen;
 mod state;
+mod timeline;
+mod traffic;
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;

@@ -8,6 +8,7 @@ use skep_model::overview::{
 };
 use skep_model::usage::Usage;
 
+use super::traffic;
 use crate::time;
 use crate::volume::words::{self, Listed, ListedSnapshot};
 
@@ -110,6 +111,9 @@ pub(super) enum Page {
     Automation,
     Decisions(Target),
     Events,
+    /// The entries about one stack, service, node or volume, or all.
+    Timeline(Option<Target>),
+    Traffic,
     /// The secrets and the configs, without their values.
     Secrets,
     /// The newest deploy of a stack, as it goes on.
@@ -120,7 +124,7 @@ pub(super) enum Page {
 }
 
 /// The pages of `:`. The first nine have the keys 1 to 9.
-pub(super) const JUMPS: [Page; 13] = [
+pub(super) const JUMPS: [Page; 15] = [
     Page::Services(None),
     Page::Tasks(None),
     Page::Nodes,
@@ -134,6 +138,8 @@ pub(super) const JUMPS: [Page; 13] = [
     Page::Events,
     Page::Secrets,
     Page::Automation,
+    Page::Timeline(None),
+    Page::Traffic,
 ];
 
 #[derive(Clone, Default)]
@@ -163,6 +169,7 @@ impl Page {
             Self::Services(Some(of))
             | Self::Tasks(Some(of))
             | Self::Snapshots(Some(of))
+            | Self::Timeline(Some(of))
             | Self::Paths(of)
             | Self::Logs(of)
             | Self::Explain(of)
@@ -180,13 +187,16 @@ impl Page {
 
     /// Whether new rows come at the end, and the page follows them.
     pub(super) fn is_log(&self) -> bool {
-        matches!(self, Self::Logs(_) | Self::Events)
+        matches!(self, Self::Logs(_) | Self::Events | Self::Timeline(_))
     }
 
     /// A page of text has none.
     pub(super) fn columns(&self) -> &'static [&'static str] {
         match self {
-            Self::Services(_) => &["NAME", "MODE", "REPLICAS", "STATE", "CPU %", "MEM", "IMAGE", "PORTS"],
+            Self::Services(_) => {
+                &["NAME", "REPLICAS", "STATE", "REQ/S", "ERRORS", "CPU %", "MEM", "MODE", "IMAGE", "PORTS"]
+            }
+            Self::Traffic => &traffic::COLUMNS,
             Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O PER S", "BLOCK I/O PER S", "ERROR"],
             Self::Nodes => {
                 &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
@@ -204,7 +214,7 @@ impl Page {
             }
             Self::Snapshots(_) => &["VOLUME", "ID", "TIME", "AGE", "CONSISTENCY", "SIZE", "HOST"],
             Self::Join | Self::Volume(_) | Self::Preview(..) | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
-            Self::Events | Self::Decisions(_) | Self::Rollout(_) | Self::Inspect(_) => &[],
+            Self::Events | Self::Timeline(_) | Self::Decisions(_) | Self::Rollout(_) | Self::Inspect(_) => &[],
         }
     }
 
@@ -214,6 +224,7 @@ impl Page {
             Self::Services(of) => services(swarm, of.as_ref()),
             Self::Tasks(of) => tasks(swarm, of.as_ref()),
             Self::Automation => automation(swarm),
+            Self::Traffic => traffic::rows(swarm),
             Self::Nodes => nodes(swarm),
             Self::Paths(of) => paths(swarm, of),
             Self::Stacks => stacks(swarm),
@@ -237,7 +248,7 @@ pub(super) fn bytes(value: f64) -> String {
     format!("{:.*}{}", power.min(1), value / 1024_f64.powi(power as i32), ["B", "KiB", "MiB", "GiB", "TiB"][power])
 }
 
-fn percent(part: f64, whole: f64) -> String {
+pub(super) fn percent(part: f64, whole: f64) -> String {
     if (part / whole).is_finite() { format!("{:.1}%", 100.0 * part / whole) } else { "-".to_owned() }
 }
 
@@ -259,7 +270,9 @@ fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
         let usage = sums.remove(id.as_str()).unwrap_or(Usage::from_array(UNKNOWN));
         let replicas = format!("{}/{}", it.running, it.desired);
         let (cpu, memory) = (percent(usage.cpu, 1.0), bytes(usage.memory));
-        let cells = [&*it.name, &it.mode, &replicas, &it.health.state, &cpu, &memory, &it.image, &it.ports];
+        let [requests, errors, _latency] = traffic::cells(swarm, id);
+        let cells =
+            [&*it.name, &replicas, &it.health.state, &requests, &errors, &cpu, &memory, &it.mode, &it.image, &it.ports];
         Row { usage, is_unwell: it.failing || it.health.tone >= Tone::Warning, ..Row::new(Kind::Service, id, &cells) }
     });
     rows.collect()

@@ -18,9 +18,9 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
-use super::details;
 use super::pages::{Action, Kind, Page, Row, Target, bytes, snapshot};
 use super::state::News;
+use super::{details, timeline};
 use crate::api::{Api, escaped};
 use crate::volume::{self, Sacrifice, backups, runs};
 use crate::{schedule, service, swarm, tunnel};
@@ -82,6 +82,7 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
         }
         Page::Inspect(of) => details::inspect(&api, &of).await,
         Page::Events => details::events(&api, &news).await.map(|()| Vec::new()),
+        Page::Timeline(of) => timeline::follow(&api, of, &news).await.map(|()| Vec::new()),
         Page::Decisions(of) => details::decisions(&api, &of, &news).await.map(|()| Vec::new()),
         Page::Secrets => details::blobs(&api, &news).await.map(|()| Vec::new()),
         Page::Rollout(of) => details::rollout(&api, &of, &news).await.map(|()| Vec::new()),

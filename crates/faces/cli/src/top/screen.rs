@@ -2,7 +2,7 @@
 
 use crossterm::style::{StyledContent, Stylize};
 use skep_model::automation::Feature;
-use skep_model::overview::each;
+use skep_model::overview::{Tone, each};
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -59,7 +59,7 @@ fn table(state: &mut State, rows: &[Row], width: usize, room: usize) -> Vec<Line
         fit(&Vec::from_iter(row.cells.iter().zip(&widths).map(|(cell, width)| fit(cell, *width))).join("   "), width)
     };
     let shown = rows.iter().enumerate().skip(place.position / room * room).take(room).map(|(position, row)| {
-        let line = if row.is_unwell { line(row).red() } else { line(row).stylize() };
+        let line = coloured(line(row), row);
         if position == place.position { line.reverse() } else { line }
     });
     [line(&titles).bold()].into_iter().chain(shown).collect()
@@ -68,11 +68,18 @@ fn table(state: &mut State, rows: &[Row], width: usize, room: usize) -> Vec<Line
 fn text(state: &mut State, rows: &[Row], width: usize, room: usize) -> Vec<Line> {
     let next = |text| split(text, width.max(2));
     let wrapped = rows.iter().flat_map(|row| {
-        std::iter::successors(Some(next(&row.cells[0])), |(_, rest)| (!rest.is_empty()).then(|| next(rest)))
+        let parts =
+            std::iter::successors(Some(next(&row.cells[0])), |(_, rest)| (!rest.is_empty()).then(|| next(rest)));
+        parts.map(move |(line, _)| (line, row))
     });
-    let lines = Vec::from_iter(wrapped.map(|(line, _)| line));
+    let lines = Vec::from_iter(wrapped);
     state.extent = (lines.len().saturating_sub(room), room);
-    lines[state.place.position.min(state.extent.0)..].iter().take(room).map(|line| fit(line, width).stylize()).collect()
+    let shown = lines[state.place.position.min(state.extent.0)..].iter().take(room);
+    shown.map(|(line, row)| coloured(fit(line, width), row)).collect()
+}
+
+fn coloured(line: String, row: &Row) -> Line {
+    if row.is_unwell { line.red() } else { line.stylize() }
 }
 
 fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
@@ -94,7 +101,8 @@ fn remark(State { swarm, place, notice, .. }: &State) -> &str {
     let of_service = || {
         let service = swarm.services.get(id)?.as_ref()?;
         let of_automation = service.automation.iter().map(|row| &row.problem).find(|problem| !problem.is_empty());
-        service.finding.as_ref().map(|finding| &finding.says).or(of_automation)
+        let of_health = Some(&service.health.summary).filter(|_| service.health.tone >= Tone::Warning);
+        service.finding.as_ref().map(|finding| &finding.says).or(of_health).or(of_automation)
     };
     let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
     let of_volume = || {
@@ -112,11 +120,11 @@ fn remark(State { swarm, place, notice, .. }: &State) -> &str {
 fn last_line(state: &State) -> String {
     let keys = match state.place.selected.kind {
         Kind::None => "Esc back",
-        Kind::Stack => "Enter services  r rollout  h history  l logs  i inspect",
+        Kind::Stack => "Enter services  r rollout  h history  l logs  t timeline",
         Kind::Secret | Kind::Config => "i inspect",
         Kind::Service if state.place.page == Page::Automation => "Enter decisions  N run now  P promote  l logs",
         Kind::Service if state.selection_has(Feature::Schedule) => "a runs  N run now  l logs  e explain  i inspect",
-        Kind::Service => "Enter tasks  l logs  e explain  i inspect  S scale  R restart",
+        Kind::Service => "Enter tasks  l logs  e explain  t timeline  S scale  R restart",
         Kind::Task => "l logs  s shell  f forward  i inspect",
         Kind::Container => "s shell  f forward  i inspect",
         Kind::Node => "Enter tasks  D drain  A activate  P promote  i inspect",
@@ -152,10 +160,15 @@ fn last_line(state: &State) -> String {
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::{AutomationRow, Health, NodeRow, ServiceRow, SnapshotRow, StackRow, Tone, VolumeRow};
+    use skep_model::overview::{
+        AutomationRow, Health, NodeRow, ServiceRow, SnapshotRow, StackRow, TrafficRow, VolumeRow,
+    };
+    use skep_model::timeline::TimelineEntry;
+    use skep_model::usage::RequestCounts;
 
     use super::super::pages::snapshot;
     use super::super::state::{Effect, News};
+    use super::super::timeline;
     use super::*;
 
     fn add_node(state: &mut State, name: &str) {
@@ -233,6 +246,59 @@ mod tests {
         assert!(state.prompt.is_none() && state.notice.contains("Press N"));
         assert!(matches!(press(&mut state, "Ny"), Some(Effect::Act(Action::RunNow, of, _)) if of.id == "report"));
         assert!(matches!(state.press(KeyCode::Enter), Some(Effect::Load(Page::Decisions(_)))));
+    }
+
+    /// A service whose tasks all run, and whose two routes fail every fourth request.
+    fn degraded_shop() -> State {
+        let mut state = State::new(String::new());
+        let health = Health { state: "degraded".into(), tone: Tone::Warning, summary: "It answers 500.".into() };
+        let service = ServiceRow { name: "shop_web".into(), running: 2, desired: 2, health, ..ServiceRow::default() };
+        state.swarm.services.insert("id".into(), Some(service));
+        for (route, requests) in [("", 12.0), ("shop.test", 8.0), ("shop.test/api", 4.0)] {
+            let rates = RequestCounts {
+                requests,
+                errors: requests / 4.0,
+                seconds: requests / 50.0,
+                ..RequestCounts::default()
+            };
+            let row = TrafficRow { service: "id".into(), route: route.into(), rates };
+            state.swarm.traffic.insert(format!("id {route}").trim().into(), Some(row));
+        }
+        state
+    }
+
+    fn words(line: &Line) -> String {
+        Vec::from_iter(line.content().split_whitespace()).join(" ")
+    }
+
+    #[test]
+    fn the_traffic_of_services_and_routes_fits_80_columns() {
+        let mut state = degraded_shop();
+        let lines = render(&mut state, 80, 24);
+        assert_eq!(words(&lines[3]), "shop_web 2/2 degraded 12.0 25.0% - -");
+        assert_eq!(words(&lines[22]), "It answers 500.");
+        press(&mut state, ":traffic");
+        state.press(KeyCode::Enter);
+        let lines = render(&mut state, 80, 24);
+        assert_eq!(words(&lines[3]), "shop_web 12.0 25.0% 20.0 ms (all)");
+        assert_eq!(words(&lines[5]), "shop_web 4.0 25.0% 20.0 ms shop.test/api");
+    }
+
+    #[test]
+    fn a_timeline_has_the_last_lines_of_failures_only() {
+        let mut state = degraded_shop();
+        assert!(
+            matches!(press(&mut state, "t"), Some(Effect::Load(Page::Timeline(Some(of)))) if of.name == "shop_web")
+        );
+        let entries = [(Tone::Good, "Built."), (Tone::Bad, "Crashed.")].map(|(tone, text)| TimelineEntry {
+            tone,
+            text: text.into(),
+            lines: vec!["output".into()],
+            ..TimelineEntry::default()
+        });
+        state.learn(News::AllRows(timeline::rows(&entries)));
+        let lines = render(&mut state, 80, 24);
+        assert_eq!(Vec::from_iter(lines[2..5].iter().map(words)), ["Built.", "Crashed.", "| output"]);
     }
 
     #[test]

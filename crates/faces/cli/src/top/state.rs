@@ -200,6 +200,9 @@ impl State {
             (Kind::Stack, '\n') => return self.open(Page::Services(Some(target))),
             (Kind::Service | Kind::Node, '\n') => return self.open(Page::Tasks(Some(target))),
             (Kind::Stack | Kind::Service | Kind::Task, '\n' | 'l') => return self.open(Page::Logs(target)),
+            (Kind::Stack | Kind::Service | Kind::Node | Kind::Volume, 't') => {
+                return self.open(Page::Timeline(Some(target)));
+            }
             (Kind::Node, 'p') => return self.open(Page::Paths(target)),
             (Kind::Stack, 'r') => return self.open(Page::Rollout(target)),
             (Kind::Stack, 'h') => return self.open(Page::History(target)),
