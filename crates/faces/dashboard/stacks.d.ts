@@ -2,6 +2,7 @@
 // crates/pure/api/src/stack.rs.
 
 interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired", number> {
+  id: string;
   Name: string;
   Health: Health;
   DeployedAt: string;

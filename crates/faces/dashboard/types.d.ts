@@ -9,6 +9,11 @@ type Tone = "idle" | "good" | "busy" | "warning" | "bad";
 type Health = { State: string; Tone: Tone; Summary: string };
 type SearchHit = Record<"Kind" | "ID" | "Name" | "Detail", string>;
 type LogLine = { Time: string; Source: string; Stderr: boolean; Text: string };
+type Rates = Record<"Requests" | "Errors" | "Refused" | "Seconds" | "Slow", number>;
+type TrafficRow = { id: string; Service: string; Route: string; Rates: Rates };
+type TimelineEntry = Record<"ID" | "Time" | "Kind" | "Subject" | "Text", string> & { Tone: Tone; Lines: string[] };
+type AlertRow = Record<"ID" | "Message" | "Page" | "SilencedUntil", string>;
+type SilenceRow = Record<"Subject" | "Until", string>;
 type PathRow = { Peer: string; Kind: string; Via: string; RoundTripMs: number };
 
 interface NodeRow {

@@ -43,7 +43,7 @@ test("a canary is promoted", async () => {
   await press("Promote shop_web");
   await confirm();
   await sees("the last one passed");
-  await open("Events");
+  await open("Timeline");
   await sees("Service shop_web: A user promoted the canary");
 });
 

@@ -22,7 +22,7 @@ const BLOG = `${QUICK}services:
     depends_on: [db]
   web:
     <<: *quick
-    command: sleep 1d
+    command: httpd -f
     environment: { TITLE: "\${TITLE:?}" }
     volumes: [./bin:/app:ro]
     labels: { colour: red }

@@ -9,7 +9,7 @@ import { address, browser, page, sh } from "./browser.js";
 export const MARKUP = "<img src=x onerror=alert(1)>";
 export const CREATE = "docker service create -d --no-resolve-image --stop-grace-period 1s";
 
-const service = { image: "busybox", stop_grace_period: "1s", command: ["sh", "-c", "echo up on $$NODE; sleep 1d"] };
+const service = { image: "busybox", stop_grace_period: "1s", command: ["sh", "-c", "echo up on $$NODE; httpd -f"] };
 const STACK = {
   version: "3.8",
   services: {

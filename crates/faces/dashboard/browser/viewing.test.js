@@ -42,8 +42,6 @@ test("logs are merged over nodes, live, searchable also in ended tasks, and stay
   for (const node of ["node1", "node2", "node3"]) await sees(`@${node} up on ${node}`);
   sh(`docker exec shop_web.2 sh -c 'printf "\\033[31mNeedle\\033[0m ${MARKUP}\\n" >/proc/1/fd/1'`);
   await sees(`Needle ${MARKUP}`);
-  // Nothing listens where the service's route leads.
-  await sees("running", ".heading .badge.warning");
   await look("logs");
   sh("docker kill shop_web.2");
   await follow("History");
@@ -93,7 +91,7 @@ test("every page has its objects from all nodes", async () => {
     Services: "agentrunning3/3 global",
     Tasks: "shop_db.1node2running",
     Nodes: "node1leader",
-    Events: "Service large was created.",
+    Timeline: "Service large was created.",
     Domains: /shop.test ↗localin \d+ days/,
     Networks: /shop_default.*shop_db/,
     Secrets: "shop_key1shopshop_db",

@@ -4,6 +4,7 @@ import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { messageOf, user } from "./lib/api.js";
 import { html, redraw, screen } from "./lib/html.js";
 import { useLoad } from "./lib/load.js";
+import { hashPath } from "./lib/place.js";
 import { swarm, watch } from "./lib/swarm.js";
 import { focusMain, Menu, pages } from "./menu.js";
 import { Overview } from "./pages/overview.js";
@@ -40,7 +41,7 @@ function onKey(event, search) {
 }
 
 function Frame() {
-  const [name = "overview", ...path] = location.hash.split("/").slice(1).filter(Boolean);
+  const [name = "overview", ...path] = hashPath().split("/").slice(1).filter(Boolean);
   const [error, forgetError] = useErrorBoundary();
   const [isSearching, setSearching] = useState(false);
   useLayoutEffect(() => {

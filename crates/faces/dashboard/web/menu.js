@@ -39,8 +39,8 @@ const GROUPS = [
   [
     "Activity",
     [
+      { title: "Timeline", icon: "Activity" },
       { title: "Logs", icon: "ScrollText" },
-      { title: "Events", icon: "Activity" },
       { title: "Alerts", icon: "Bell" },
       { title: "Audit", icon: "ListChecks", needsAdmin: true },
     ],

@@ -48,6 +48,11 @@ fn the_dashboard_steers_automation() {
 }
 
 #[test]
+fn the_dashboard_shows_traffic_the_timeline_and_silences() {
+    run("monitoring");
+}
+
+#[test]
 fn the_dashboard_shows_pods_and_kubernetes_workloads() {
     run("pods");
 }

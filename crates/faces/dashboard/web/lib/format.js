@@ -12,7 +12,31 @@ export const percent = (share) =>
   Number.isFinite(share) ? `${Number((share * 100).toFixed(share < 0.1 ? 1 : 0))}%` : "–";
 /** @type {(number: number, noun: string) => string} */
 export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
-/** @param {string} time */
+/** @param {number} value */
+const rounded = (value) => (value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
+/** @param {number} perSecond */
+export const rate = (perSecond) => (Number.isFinite(perSecond) ? `${rounded(perSecond)}/s` : "–");
+
+/** @param {number} seconds */
+export function latency(seconds) {
+  if (!Number.isFinite(seconds)) return "–";
+  return seconds < 1 ? `${rounded(seconds * 1000)}\u00a0ms` : `${rounded(seconds)}\u00a0s`;
+}
+
+/**
+ * The date in the browser's zone, such as 2026-01-31.
+ * @param {string | number} time
+ */
+export function day(time) {
+  const local = new Date(time);
+  return [local.getFullYear(), local.getMonth() + 1, local.getDate()]
+    .map((part) => `${part}`.padStart(2, "0"))
+    .join("-");
+}
+
+/** @param {string | number} time */
+export const clock = (time) => new Date(time).toTimeString().split(" ")[0];
+/** @param {string | number} time */
 export const date = (time) =>
   time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : "";
 

@@ -47,6 +47,19 @@ export function useLoad(load, trigger) {
 export const useGet = (path, trigger) => useLoad(() => get(path), `${path} ${trigger}`);
 
 /**
+ * Returns a trigger that changes at this interval, while the tab is in sight.
+ * @param {number} seconds
+ */
+export function useTick(seconds) {
+  const [tick, setTick] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => document.hidden || setTick(Date.now()), seconds * 1000);
+    return () => clearInterval(timer);
+  }, [seconds]);
+  return tick;
+}
+
+/**
  * Runs `work` for many objects at once. Returns the results, and a line for each failure.
  * @template {{ Name: string }} T
  * @param {T[]} objects

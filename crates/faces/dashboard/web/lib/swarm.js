@@ -2,6 +2,7 @@
 import { identify, stream } from "./api.js";
 import { byName } from "./format.js";
 import { redraw, url } from "./html.js";
+import { hashPath } from "./place.js";
 
 /** The manager sends a message every 10 seconds. */
 const SILENCE_MS = 25_000;
@@ -11,6 +12,7 @@ const TABLES = /** @type {const} */ ([
   "Services",
   "Tasks",
   "Usage",
+  "Traffic",
   "Alerts",
   "Volumes",
   "BackupTarget",
@@ -33,6 +35,8 @@ export const swarm = {
   Tasks: new Map(),
   /** @type {Map<string, Usage>} */
   Usage: new Map(),
+  /** @type {Map<string, TrafficRow>} */
+  Traffic: new Map(),
   /** @type {Map<string, string>} */
   Alerts: new Map(),
   /** @type {Map<string, VolumeRow>} */
@@ -82,7 +86,7 @@ function apply(message, isWhole) {
 }
 
 /** The object of the present page. Its tasks are listed however many the swarm has. */
-const focus = () => location.hash.split("/")[2] ?? "";
+const focus = () => hashPath().split("/")[2] ?? "";
 
 /**
  * Follows one connection. Returns true if it was closed because the page needs other tasks.

@@ -1,6 +1,7 @@
 // Every page under its title in the menu. It is loaded after the first picture, which needs only the overview.
-export { Alerts, AllLogs as Logs, Audit, Events } from "./activity.js";
+export { AllLogs as Logs, Audit } from "./activity.js";
 export { Accounts, Settings, Tokens } from "./admin.js";
+export { Alerts } from "./alerts.js";
 export { Automation } from "./automation.js";
 export { Backups } from "./backups.js";
 export { Containers, Disks, Images } from "./hosts.js";
@@ -12,4 +13,5 @@ export { Services } from "./services.js";
 export { Profile } from "./session.js";
 export { Stacks } from "./stacks.js";
 export { Tasks } from "./tasks.js";
+export { SwarmTimeline as Timeline } from "./timeline.js";
 export { Volumes } from "./volumes.js";

@@ -6,6 +6,7 @@ import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
 import { badge, commas, empty, failure, heading, serviceLink, stackLink } from "../parts/basics.js";
 import { table } from "../parts/table.js";
+import { routeTraffic, trafficTable } from "../parts/traffic.js";
 
 export function Networks() {
   const { data, error } = useGet(url`/networks?filters=${'{"scope":["swarm"]}'}`, swarm.Index);
@@ -69,6 +70,7 @@ export function Domains() {
   return [
     heading("Domains"),
     failure(data?.Warnings.join("\n")),
+    swarm.Traffic.size > 0 && [html`<h2>Traffic</h2>`, trafficTable(routeTraffic())],
     html`<h2>Certificates</h2>`,
     table("certificates", { data: data?.Certificates, error }, [
       ["Name", (it) => it.Name, site],

@@ -23,9 +23,10 @@ import {
   tabs,
   trail,
 } from "../parts/basics.js";
-import { Charts } from "../parts/charts.js";
+import { UsageCharts } from "../parts/charts.js";
 import { action, ask, field } from "../parts/dialog.js";
 import { table } from "../parts/table.js";
+import { Timeline } from "../parts/timeline.js";
 import { DrainPreview } from "./homes.js";
 import { taskTable } from "./tasks.js";
 
@@ -168,8 +169,9 @@ function Fit() {
 function Node({ node, view }) {
   const { data, error } = useGet(`/nodes/${node.id}`, swarm.Index);
   const views = {
-    Usage: html`<${Charts} of="node" id=${node.id} />`,
+    Usage: html`<${UsageCharts} of="node" id=${node.id} />`,
     Tasks: taskTable(tasksBy("Node")(node.id)),
+    Timeline: html`<${Timeline} subject=${node.Name} />`,
     Paths: node.Paths.length > 0 && table("paths", { data: node.Paths }, PATH_COLUMNS),
     Inspect: data ? inspection(data) : loading(error),
   };

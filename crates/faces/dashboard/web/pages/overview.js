@@ -89,10 +89,10 @@ function stackCards() {
 /** Failing services and dead nodes show at once, before they are alerts. */
 function problems() {
   const failing = services()
-    .filter((it) => it.Failing)
-    .map(({ id, Name, Finding }) => [
+    .filter(({ Failing, Name }) => Failing || swarm.Alerts.has(`task-failing/${Name}`))
+    .map(({ id, Name, Finding, Health }) => [
       link(url`#/services/${id}`, Name),
-      `: ${Finding?.Says ?? "Tasks have failed repeatedly."}`,
+      `: ${Finding?.Says ?? (Health.Summary || Health.State)}`,
     ]);
   const alerts = [...swarm.Alerts].filter(([key]) => !/^(task-failing|node-down)/.test(key)).map(([, text]) => text);
   const all = [...nodes().flatMap((node) => node.Problem || []), ...alerts, ...failing];

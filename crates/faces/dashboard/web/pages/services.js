@@ -10,6 +10,7 @@ import {
   button,
   empty,
   heading,
+  healthBadge,
   healthCell,
   inspection,
   link,
@@ -19,20 +20,28 @@ import {
   prose,
   stackLink,
   tabs,
-  tonedBadge,
   trail,
 } from "../parts/basics.js";
-import { Charts } from "../parts/charts.js";
+import { UsageCharts } from "../parts/charts.js";
 import { tell } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
 import { changeImage, promote, removal, restart, rollBack, runNow, scale, setImage } from "../parts/service-actions.js";
 import { SpecEditor } from "../parts/spec-editor.js";
 import { sizeColumn, table } from "../parts/table.js";
+import { Timeline } from "../parts/timeline.js";
+import { ServiceTraffic, trafficLink } from "../parts/traffic.js";
 import { ServiceAutomation } from "./automation.js";
 import { TaskHistory, taskTable } from "./tasks.js";
 
 const ACTIONS = [runNow, promote, scale, changeImage, restart, rollBack, removal];
 const WORKLOAD_ACTIONS = [runNow, scale, restart];
+
+/** @type {Column<ServiceRow>} */
+const TRAFFIC_COLUMN = [
+  "Traffic",
+  ({ id }) => swarm.Traffic.get(id)?.Rates.Requests ?? Number.NaN,
+  ({ id }) => trafficLink(id),
+];
 
 /** @param {PageProps} props */
 export function Services({ path: [id, view] }) {
@@ -76,6 +85,7 @@ export function ServiceTable({ rows }) {
     ["Name", (service) => service.Name, ({ id, Name }) => link(url`#/services/${id}`, Name)],
     ["State", (service) => service.Health.State, (service) => healthCell(service.Health)],
     ["Tasks", (it) => it.Running, replicas],
+    ...(rows.some(({ id }) => swarm.Traffic.has(id)) ? [TRAFFIC_COLUMN] : []),
     ["CPU", (it) => used("Cpu", ...tasksOf(it.id)), (it) => percent(used("Cpu", ...tasksOf(it.id)))],
     sizeColumn("Memory", (it) => used("Memory", ...tasksOf(it.id))),
     ["Image", (it) => it.Image, (it) => [it.Image, " ", offer(it)]],
@@ -112,8 +122,8 @@ function Service({ service, view }) {
   const findings = explained.length === 0 && service.Finding ? [service.Finding] : explained;
   const { data, error } = useGet(`/services/${id}`, swarm.Index);
   const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
-  const { State, Summary, Tone } = service.Health;
-  // The explanation has also asked the hosts, which the health of the lists has not.
+  const { Summary, Tone } = service.Health;
+  // The explanation can have findings on a service that is well, such as a newer image.
   const tone = Tone === "good" && findings.length > 0 ? "warning" : Tone;
   if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
   // A service without such labels has decisions, too, if its tasks were evicted. An owner has one line there.
@@ -122,15 +132,17 @@ function Service({ service, view }) {
     Tasks: taskTable(tasksBy("Service")(id)),
     Automation: hasAutomation && html`<${ServiceAutomation} service=${service} />`,
     Logs: html`<${Logs} of="service=${id}" />`,
-    Usage: html`<${Charts} of="service" id=${id} />`,
+    Traffic: swarm.Traffic.has(id) && html`<${ServiceTraffic} service=${service} />`,
+    Usage: html`<${UsageCharts} of="service" id=${id} subject=${Name} />`,
+    Timeline: html`<${Timeline} subject=${Name} />`,
     History: html`<${TaskHistory} service=${service} />`,
     Edit: mayChange(Stack) && !Owner && html`<${SpecEditor} service=${service} />`,
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
-    ${heading(Name, tonedBadge(State, tone), mayChange(Stack) && actions.map((draw) => draw(service)))}
-    ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
+    ${heading(Name, healthBadge(service.Health), mayChange(Stack) && actions.map((draw) => draw(service)))}
+    ${meta(replicas(service), service.Image, service.Ports, trafficLink(id), link(url`#/overview/${id}`, "Show on the nodes"))}
     ${Owner && html`<p class="dim">A Kubernetes object owns it: <code>kubectl edit ${Owner} -n ${Stack}</code></p>`}
     ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}

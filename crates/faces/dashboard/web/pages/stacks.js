@@ -9,6 +9,8 @@ import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
 import { table } from "../parts/table.js";
+import { Timeline } from "../parts/timeline.js";
+import { routeTraffic, trafficTable } from "../parts/traffic.js";
 import { EditFiles, NewFiles } from "../stacks/editor.js";
 import { followedBranch, GitForm } from "../stacks/git.js";
 import { History } from "../stacks/history.js";
@@ -91,6 +93,8 @@ function Stack({ stack, view }) {
     Overview: [Git && followedBranch(Name, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
     Services: html`<${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />`,
     Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
+    Traffic: trafficTable(routeTraffic((service) => service.Stack === Name)),
+    Timeline: html`<${Timeline} subject=${Name} />`,
     History: !isNamespace(Name) && html`<${History} stack=${Name} />`,
     Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
     Git: mayDeploy(Name) && html`<${GitForm} stack=${stack} />`,

@@ -22,7 +22,7 @@ import {
   toneOfTask,
   trail,
 } from "../parts/basics.js";
-import { Charts } from "../parts/charts.js";
+import { UsageCharts } from "../parts/charts.js";
 import { ask } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
 import { ageColumn, sizeColumn, table } from "../parts/table.js";
@@ -146,7 +146,7 @@ function Task({ id, view }) {
   const views = {
     Containers: containers && html`<${PodContainers} task=${task} containers=${containers} />`,
     Logs: html`<${Logs} of="task=${task.id}" />`,
-    Usage: html`<${Charts} of="task" id=${task.id} />`,
+    Usage: html`<${UsageCharts} of="task" id=${task.id} subject=${swarm.Services.get(task.Service)?.Name} />`,
     Terminal: container && mayEnter(task) && html`<${Terminal} node=${task.Node} container=${container} />`,
     Inspect: inspection(data),
   };

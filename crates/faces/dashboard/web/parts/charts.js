@@ -1,91 +1,100 @@
-// The usage of a node, service or task over the last hour or day.
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { bytes, percent } from "../lib/format.js";
-import { html, url } from "../lib/html.js";
-import { useGet, useLoad } from "../lib/load.js";
-import { loading } from "./basics.js";
+// The charts of usage and of traffic over the last hour, day or month.
+import { bytes, date, latency, percent, rate } from "../lib/format.js";
+import { html, redraw, url } from "../lib/html.js";
+import { useGet, useLoad, useTick } from "../lib/load.js";
+import { withQuery } from "../lib/place.js";
+import { link, loading } from "./basics.js";
+import { Chart } from "./chart.js";
+import { momentUrl, secondOf } from "./timeline.js";
 
-/**
- * `floor` is the lowest top of the axis.
- * @typedef {{ title: string, fields: (keyof Usage)[], format: (value: number) => string, floor: number }} Kind
- * @typedef {{ Start: number, Step: number, Points: (Usage | null)[] }} Series
- */
+/** @typedef {import("./chart.js").Kind} Kind */
+
+/** @type {(...names: (keyof Usage | keyof Rates)[]) => Kind["lines"]} */
+const fields = (...names) => names.map((label) => ({ label, value: (point) => point[label] }));
 
 /** @type {Kind[]} */
-const KINDS = [
-  { title: "CPU, of one core", fields: ["Cpu"], format: percent, floor: 0.02 },
-  { title: "Memory", fields: ["Memory"], format: bytes, floor: 1024 },
-  { title: "Network per second", fields: ["Received", "Sent"], format: bytes, floor: 1024 },
-  { title: "Disk per second", fields: ["Read", "Written"], format: bytes, floor: 1024 },
-  { title: "Disk space", fields: ["Disk"], format: bytes, floor: 1024 },
+const USAGE = [
+  { title: "CPU, of one core", lines: fields("Cpu"), format: percent, floor: 0.02 },
+  { title: "Memory", lines: fields("Memory"), format: bytes, floor: 1024 },
+  { title: "Network per second", lines: fields("Received", "Sent"), format: bytes, floor: 1024 },
+  { title: "Disk per second", lines: fields("Read", "Written"), format: bytes, floor: 1024 },
 ];
-/** They suit both themes. */
-const COLOURS = ["#c98500", "#3d8be0"];
-const HEIGHT = 170;
+/** @type {Kind[]} */
+const NODE_USAGE = [...USAGE, { title: "Disk space", lines: fields("Disk"), format: bytes, floor: 1024 }];
+/** @param {Rates} rates */
+const meanLatency = ({ Requests, Seconds }) => (Requests > 0 ? Seconds / Requests : null);
+/** @type {Kind[]} */
+const TRAFFIC = [
+  { title: "Requests", lines: fields("Requests"), format: rate, floor: 0.1 },
+  { title: "Errors", lines: fields("Errors"), format: rate, floor: 0.1 },
+  { title: "Mean latency", lines: [{ label: "Latency", value: meanLatency }], format: latency, floor: 0.005 },
+  { title: "Refused, as with 404", lines: fields("Refused"), format: rate, floor: 0.1 },
+];
 
-/** @param {{ of: "node" | "service" | "task", id: string }} props */
-export function Charts({ of, id }) {
-  const [day, setDay] = useState(0);
-  const { data, error } = useGet(url`/skep/usage?${of}=${id}&day=${day}`, Math.floor(Date.now() / 10_000));
-  const library = useLoad(() => import("uplot"));
-  if (!data || !library.data) return loading(error ?? library.error);
-  const ranges = ["1 hour", "24 hours"].map(
-    (text, at) => html`<button type="button" aria-pressed=${day === at} onClick=${() => setDay(at)}>${text}</button>`,
-  );
-  const kinds = of === "node" ? KINDS : KINDS.slice(0, -1);
-  return html`
-    <div class="row">${ranges}</div>
-    <div class="grid charts">
-      ${kinds.map((kind) => html`<${Chart} kind=${kind} series=${data} Plot=${library.data?.default} />`)}
-    </div>`;
-}
+const RANGES = [
+  { title: "1 hour", flag: "", since: "1h", refreshSeconds: 10 },
+  { title: "24 hours", flag: "&day=1", since: "24h", refreshSeconds: 60 },
+  { title: "30 days", flag: "&month=1", since: "720h", refreshSeconds: 300 },
+];
+const MAX_DEPLOYS = 2000;
+const NAMED_DEPLOYS = 3;
 
-/** @type {(kind: Kind, element: HTMLElement) => import("uplot").Options} */
-function options({ fields, format, floor }, element) {
-  const axis = { stroke: getComputedStyle(element).color, grid: { stroke: "#8882", width: 1 }, ticks: { show: false } };
-  const incrs = format === bytes ? Array.from({ length: 50 }, (_, power) => 2 ** power) : undefined;
-  /** @type {import("uplot").Series[]} */
-  const lines = fields.map((label, at) => ({
-    label,
-    stroke: COLOURS[at],
-    fill: `${COLOURS[at]}22`,
-    width: 2,
-    points: { show: true, size: 2 },
-    value: (_, value) => format(value ?? Number.NaN),
-  }));
-  return {
-    width: element.clientWidth,
-    height: HEIGHT,
-    series: [{}, ...lines],
-    scales: { y: { range: (_plot, _min, max) => [0, Math.max(floor, max * 1.15)] } },
-    axes: [
-      { ...axis, size: 30, values: "{HH}:{mm}" },
-      { ...axis, incrs, size: 75, values: (_, ticks) => ticks.map(format) },
-    ],
+/** All charts share the range, so that it is still chosen on the way back from a spike. */
+let range = RANGES[0];
+
+/** @param {typeof range} choice */
+function rangeButton(choice) {
+  const choose = () => {
+    range = choice;
+    redraw();
   };
+  return html`<button type="button" aria-pressed=${choice === range} onClick=${choose}>${choice.title}</button>`;
 }
 
-/** @param {{ kind: Kind, series: Series, Plot: typeof import("uplot") }} props */
-function Chart({ kind, series, Plot }) {
-  const box = useRef(document.body);
-  const lines = kind.fields.map((field) => series.Points.map((point) => point?.[field] ?? null));
-  useLayoutEffect(() => {
-    const times = series.Points.map((_, at) => series.Start + at * series.Step);
-    const plot = new Plot(options(kind, box.current), [times, ...lines], box.current);
-    const resize = () => plot.setSize({ width: box.current.clientWidth, height: HEIGHT });
-    addEventListener("resize", resize);
-    return () => {
-      removeEventListener("resize", resize);
-      plot.destroy();
-    };
-  }, [series]);
-  const known = lines.map((line) => line.filter((value) => value !== null));
-  /** @param {(values: number[]) => number} pick */
-  const show = (pick) => known.map(pick).map(kind.format).join(" / ");
-  const summary = `last ${show((it) => it[it.length - 1])}, peak ${show((it) => Math.max(...it))}`;
+/** @param {{ of: "node" | "service" | "task", id: string, subject?: string }} props `subject` narrows the timeline */
+export const UsageCharts = ({ of, id, subject = "" }) =>
+  html`<${Charts} path=${url`/skep/usage?${of}=${id}`} kinds=${of === "node" ? NODE_USAGE : USAGE} subject=${subject} />`;
+
+/** @param {{ service: ServiceRow, route: string, children: Content }} props */
+export function TrafficCharts({ service, route, children }) {
+  const path = url`/skep/traffic?service=${service.id}&route=${route}`;
+  return html`<${Charts} path=${path} kinds=${TRAFFIC} subject=${service.Name} tools=${children} />`;
+}
+
+/** @param {{ path: string, kinds: Kind[], subject: string, tools?: Content }} props */
+function Charts({ path, kinds, subject, tools }) {
+  const tick = useTick(range.refreshSeconds);
+  const { data: series, error } = useGet(path + range.flag, tick);
+  /** @type {TimelineEntry[] | undefined} */
+  const entries = useGet(
+    url`/skep/timeline?kind=deploy&subject=${subject}&since=${range.since}&limit=${MAX_DEPLOYS}`,
+    tick,
+  ).data;
+  const library = useLoad(() => import("uplot"));
+  if (!series || !library.data) return loading(error ?? library.error);
+  // A deploy has one entry for its request, and one for its outcome.
+  const deploys = entries?.filter((entry) => entry.Tone !== "busy") ?? [];
+  const shared = { series, deploys, subject, Plot: library.data.default };
   return html`
-    <figure class="card">
-      <figcaption><b>${kind.title}</b> <small>${known[0].length ? summary : "no samples yet"}</small></figcaption>
-      <div ref=${box} class="dim" aria-hidden="true" />
-    </figure>`;
+    <div class="row">
+      ${RANGES.map(rangeButton)} ${tools}
+      <small id="chart-keys" class="end">Click a point for its timeline and logs, or use ← → and Enter.</small>
+    </div>
+    <div class="grid charts">${kinds.map((kind) => html`<${Chart} kind=${kind} ...${shared} />`)}</div>
+    ${deploys.length > 0 && deployLegend(deploys, subject)}`;
+}
+
+/** @type {(deploys: TimelineEntry[], subject: string) => Content} */
+function deployLegend(deploys, subject) {
+  /** @param {TimelineEntry} deploy */
+  const line = (deploy) => html`
+    <p class="sentence">
+      <span class="dot ${deploy.Tone}" />
+      <span>${link(momentUrl(subject, secondOf(deploy)), date(deploy.Time))} ${deploy.Text}</span>
+    </p>`;
+  return html`
+    <div class="stack tight deploys">
+      <small>Dashed lines mark ${link(withQuery("#/timeline", { subject, kind: "deploy" }), "deploys")}. The last:</small>
+      ${deploys.slice(-NAMED_DEPLOYS).reverse().map(line)}
+    </div>`;
 }

@@ -1,35 +1,56 @@
 // Merged logs: live, or a search through what the nodes have kept.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageOf, stream } from "../lib/api.js";
-import { colour, count } from "../lib/format.js";
+import { clock, colour, count, day } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { swarm } from "../lib/swarm.js";
+import { prose } from "./basics.js";
+import { fromTimeField, timeField } from "./times.js";
+
+/** @typedef {{ since: string, until: string }} Times */
 
 const MAX_LINES = 1000;
-/** Lines of each task to start with. Only a search through the past reads all. */
+/** Lines of each task with which a live log starts. */
 const TAIL = 200;
-/** By title, in hours; 0 is live. */
-const RANGES = { Live: 0, "Last hour": 1, "Last 24 hours": 24, "All that is kept": 1e6 };
+const TYPING_PAUSE_MS = 500;
+const HOUR_MS = 3_600_000;
+const LIVE = "Live";
+const BETWEEN = "Between two times";
+/**
+ * The parameters of each fixed range, by title.
+ * @type {Record<string, string>}
+ */
+const RANGES = {
+  [LIVE]: `follow=1&tail=${TAIL}`,
+  "Last hour": "since=1h",
+  "Last 24 hours": "since=24h",
+  "All that is kept": "since=0",
+};
 
-/** @param {LogLine} line */
+/**
+ * A line without a source is the manager's note, such as on a host that did not answer.
+ * @param {LogLine} line
+ */
 function draw(line) {
-  const time = html`<span class="dim" title=${line.Time}>${new Date(line.Time).toTimeString().slice(0, 8)}</span>`;
-  return html`<div key=${line}>${time} <b style=${colour(line.Source)}>${line.Source}</b> ${line.Text}</div>`;
+  const { Time, Source, Text } = line;
+  if (!Source) return html`<div key=${line} class="note">${prose(Text)}</div>`;
+  const time = day(Time) === day(Date.now()) ? clock(Time) : `${day(Time)} ${clock(Time)}`;
+  const source = html`<b style=${colour(Source)}>${Source}</b>`;
+  return html`<div key=${line}><span class="dim" title=${Time}>${time}</span> ${source} ${Text}</div>`;
 }
 
 /**
  * @param {string} query
- * @param {number} hours
+ * @param {number} limit of the lines that are kept
  * @param {AbortSignal} signal
  * @param {(lines: Content[]) => void} show gets all lines so far, sorted by time
  */
-async function read(query, hours, signal, show) {
-  const range = hours ? `since=${Math.max(0, Math.floor(Date.now() / 1000) - hours * 3600)}` : "follow=1";
+async function read(query, limit, signal, show) {
   /** @type {{ time: string, drawn: Content }[]} */
   let lines = [];
-  for await (const batch of stream(`/skep/logs?${query}&${range}`, signal)) {
+  for await (const batch of stream(`/skep/logs?${query}`, signal)) {
     lines.push(...batch.map((line) => ({ time: line.Time, drawn: draw(line) })));
-    lines = lines.sort((a, b) => Number(a.time > b.time) - Number(a.time < b.time)).slice(-MAX_LINES);
+    lines = lines.sort((a, b) => Number(a.time > b.time) - Number(a.time < b.time)).slice(-limit);
     if (signal.aborted) return;
     show(lines.map((line) => line.drawn));
     // A flood of lines must leave time for the user.
@@ -37,10 +58,32 @@ async function read(query, hours, signal, show) {
   }
 }
 
-/** @param {{ of: string, hours?: number }} props `of` is a query, such as `service=web` */
-export function Logs({ of, hours: firstHours = 0 }) {
+/** @param {{ times: Times, setTimes: (times: Times) => void }} props */
+function TimeFields({ times, setTimes }) {
+  // A default that changed would disturb a field that is half typed.
+  const [defaults] = useState(times);
+  /** @type {(label: string, end: keyof Times) => Content} */
+  const input = (label, end) =>
+    timeField(label, defaults[end], {
+      onInput: toValue((value) => setTimes({ ...times, [end]: fromTimeField(value) })),
+    });
+  return [input("From", "since"), input("To", "until")];
+}
+
+/**
+ * @param {object} props
+ * @param {string} props.of a query, such as `service=web`
+ * @param {string} [props.range] the title of the range to begin with
+ * @param {Times} [props.between] takes the place of the user's choice
+ */
+export function Logs({ of, range: firstRange = LIVE, between }) {
   const [search, setSearch] = useState("");
-  const [hours, setHours] = useState(firstHours);
+  const [range, setRange] = useState(between ? BETWEEN : firstRange);
+  const [firstTimes] = useState({ since: new Date(Date.now() - HOUR_MS).toJSON(), until: "" });
+  const [times, setTimes] = useState(firstTimes);
+  const { since, until } = between ?? times;
+  const isLive = range === LIVE;
+  const query = [of, url`search=${search}`, RANGES[range] ?? url`since=${since}&until=${until}`].join("&");
   const [lines, setLines] = useState(/** @type {Content[]} */ ([]));
   const [status, setStatus] = useState("");
   // While the user has scrolled up, the lines stand still.
@@ -50,34 +93,33 @@ export function Logs({ of, hours: firstHours = 0 }) {
   useEffect(() => {
     const ending = new AbortController();
     const start = async () => {
-      const reading = read(
-        of + url`&search=${search}&tail=${hours && search ? "" : TAIL}`,
-        hours,
-        ending.signal,
-        setLines,
-      );
-      const outcome = await reading.then(() => (hours ? "" : "The log has ended."), messageOf);
+      // The manager limits a search, and adds its notes to the lines.
+      const reading = read(query, isLive ? MAX_LINES : Infinity, ending.signal, setLines);
+      const outcome = await reading.then(() => (isLive ? "The log has ended." : ""), messageOf);
       if (!ending.signal.aborted) setStatus(outcome);
     };
     setLines([]);
     setHeld(null);
-    setStatus(hours ? "Searching…" : "Following.");
-    setTimeout(start, search ? 500 : 0);
+    setStatus(isLive ? "Following." : "Searching…");
+    setTimeout(start, search || times !== firstTimes ? TYPING_PAUSE_MS : 0);
     return () => ending.abort();
-  }, [of, search, hours, swarm.connected, !hours && !/^(service|task)/.test(of) && swarm.Services.size]);
+  }, [query, swarm.connected, isLive && !/^(service|task)/.test(of) && swarm.Services.size]);
   useLayoutEffect(() => {
     if (!held) box.current.scrollTop = box.current.scrollHeight;
   }, [lines, held]);
 
   const isAtEnd = () => box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;
-  const total = `${lines.length === MAX_LINES ? "The last " : ""}${count(lines.length, "line")}`;
+  const total = lines.length >= MAX_LINES ? `The last ${MAX_LINES} lines` : count(lines.length, "line");
+  const ranges = html`
+    <select aria-label="Time range" value=${range} onChange=${toValue(setRange)}>
+      ${[...Object.keys(RANGES), BETWEEN].map((title) => html`<option>${title}</option>`)}
+    </select>
+    ${range === BETWEEN && html`<${TimeFields} times=${times} setTimes=${setTimes} />`}`;
   return html`
     <div class="row tools">
       <input type="search" aria-label="Search logs" placeholder="Search logs" onInput=${toValue(setSearch)} />
-      <select aria-label="Time range" value=${hours} onChange=${toValue((value) => setHours(Number(value)))}>
-        ${Object.entries(RANGES).map(([title, value]) => html`<option value=${value}>${title}</option>`)}
-      </select>
-      <span class="dim">${total}. ${held && !hours ? "Paused; scroll down to follow." : status}</span>
+      ${!between && ranges}
+      <span class="dim">${total}. ${held && isLive ? "Paused; scroll down to follow." : status}</span>
     </div>
     <div ref=${box} class="card log" role="log" aria-live="off" aria-label="Log" tabindex="0"
       onScroll=${() => setHeld(isAtEnd() ? null : (held ?? lines))}>${held ?? lines}</div>`;

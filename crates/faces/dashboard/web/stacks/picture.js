@@ -5,6 +5,7 @@ import { html, url } from "../lib/html.js";
 import { swarm, tasksBy, used } from "../lib/swarm.js";
 import { healthBadge, link, toneOfTask } from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
+import { trafficLink } from "../parts/traffic.js";
 import { layOut } from "./layout.js";
 
 const MAX_DOTS = 24;
@@ -70,6 +71,7 @@ function card({ ID, ShortName, Service, Gates, Routes, Ports, Mounts, Secrets, C
           ${tasks.sort(byName).slice(0, MAX_DOTS).map(taskDot)}
           <small>${/job|scheduled/.test(Mode) ? "job" : `${Running}/${Desired}`}</small><small class="end">${usage}</small>
         </div>
+        ${swarm.Traffic.has(ID) && html`<small>${trafficLink(ID)}</small>`}
         ${Nodes.length > 0 && html`<small class="clipped">on ${Nodes.join(", ")}</small>`}
         ${Health.Summary && html`<p>${Health.Summary}</p>`}
       </div>

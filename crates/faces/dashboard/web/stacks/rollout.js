@@ -37,8 +37,8 @@ function dismissRollout(stack) {
  */
 export function rollout({ Name, Revision, Deploying, DeployFailure, Health }) {
   if (Deploying) shown.set(Name, Revision);
-  // The news of a good deploy must not stand above a stack that has failed since.
-  const isWatched = shown.get(Name) === Revision && (Deploying || Health.Tone !== "bad");
+  // The news of a good deploy must not stand above a stack that has become unwell since.
+  const isWatched = shown.get(Name) === Revision && (Deploying || !["warning", "bad"].includes(Health.Tone));
   const isShown = Revision > 0 && (DeployFailure || isWatched);
   return isShown && html`<${Rollout} key="${Name}@${Revision}" stack=${Name} revision=${Revision} />`;
 }
