@@ -25,6 +25,7 @@ const TURNS: usize = 4;
 /// Time limit of a query, with its wait for a turn.
 const QUERY_TIME: Duration = Duration::from_secs(60);
 const FETCH_TIME: Duration = Duration::from_mins(10);
+const PAUSE_FOR_LOCK: Duration = Duration::from_secs(2);
 /// Limit of the swarm's state, which is held in memory. An uploaded backup file has the same.
 const MAX_STATE_BYTES: u64 = 1 << 30;
 
@@ -121,18 +122,22 @@ impl Queries {
         }
     }
 
-    /// The process is cancelled after `limit`, and if the caller goes away.
+    /// The process is cancelled after `limit`, and if the caller goes away. It is repeated while a prune is in its way.
     async fn ask(&self, target: Target, action: Action, limit: Duration) -> skep_backup::Result<Outcome> {
+        let message = format!("{target} did not answer within {} s: check that this host reaches it", limit.as_secs());
+        let mut last_error = skep_backup::Error { kind: ErrorKind::Unavailable, message };
         let job = Job { target, action };
         let answer = async {
             let _turn = self.turns.acquire().await;
-            skep_backup::perform(&self.engine.config().supervisor_exe, &job).await
+            loop {
+                match skep_backup::perform(&self.engine.config().supervisor_exe, &job).await {
+                    Err(error) if error.kind == ErrorKind::Locked => last_error = error,
+                    answer => return answer,
+                }
+                tokio::time::sleep(PAUSE_FOR_LOCK).await;
+            }
         };
-        timeout(limit, answer).await.unwrap_or_else(|_| {
-            let (target, seconds) = (&job.target, limit.as_secs());
-            let message = format!("{target} did not answer within {seconds} s: check that this host reaches it");
-            Err(skep_backup::Error { kind: ErrorKind::Unavailable, message })
-        })
+        timeout(limit, answer).await.unwrap_or(Err(last_error))
     }
 }
 
