@@ -10,6 +10,7 @@ use skep_api::backup::SnapshotList;
 use skep_api::node::Node;
 use skep_model::overview::{BlobRow, Overview, RevisionRow, StackDetail, StackRow, VolumeRow, each};
 use skep_model::text::plain;
+use skep_model::timeline::TimelineEntry;
 
 use crate::api::{Api, block_on, escaped, snapshots_path};
 use crate::context::Daemon;
@@ -140,6 +141,17 @@ pub(crate) fn tasks() -> ArgValueCandidates {
             let names =
                 tasks.flat_map(|task| task.containers.iter().map(|container| &container.name).chain([&task.name]));
             Ok(names.map(|name| plain(name)).collect())
+        })
+    })
+}
+
+/// The stacks, services, nodes and volumes that the timeline has lately named.
+pub(crate) fn subjects() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let entries: Vec<TimelineEntry> =
+                api.get("/skep/timeline?kind=deploy,service,host,volume,backup&limit=2000").await?;
+            Ok(BTreeSet::from_iter(entries.into_iter().map(|entry| entry.subject)).into_iter().collect())
         })
     })
 }

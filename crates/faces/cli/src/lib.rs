@@ -34,6 +34,7 @@ mod stack;
 mod swarm;
 mod swarm_backup;
 mod time;
+mod timeline;
 mod top;
 mod tunnel;
 mod upgrade;
@@ -87,7 +88,10 @@ pub enum Command {
     /// Print a configuration for kubectl, Helm and k9s, with a new token
     #[command(after_help = kubeconfig::EXAMPLES)]
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// List alerts, and test their channels
+    /// Show what has happened in the last 30 days: deploys, crashes with their last lines, alerts and changes
+    #[command(after_help = timeline::EXAMPLES)]
+    Timeline(timeline::Timeline),
+    /// List and silence alerts, and test their channels
     Alert(Group<alerts::AlertCommand>),
     /// Open a shell in a task on any node
     Shell(tunnel::Shell),
@@ -157,6 +161,7 @@ impl Command {
             Self::Settings(it) => settings::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Kubeconfig(command) => command.run().await?,
             Self::Alert(it) => alerts::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Timeline(command) => command.run().await?,
             Self::Shell(it) => return it.run().await,
             Self::PortForward(it) => it.run().await?,
             Self::WithToken(command) => return command.run().await,

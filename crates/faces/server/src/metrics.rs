@@ -6,6 +6,7 @@ mod paths;
 mod resources;
 mod services;
 mod stacks;
+mod visitors;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ pub(crate) async fn page(state: ServerState, resources: bool) -> Response {
         page.engine(&state);
         page.swarm(&state);
         page.proxy(&state);
+        page.visitors(&state);
         page.paths(&state.node().net().paths());
         if resources {
             page.resources(&state);

@@ -4,7 +4,7 @@
 //! A route's [`Forward`] says which requests go to another node, and which requests a node accepts from a manager.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -44,6 +44,8 @@ pub(crate) async fn handshake(connection: tokio::io::DuplexStream) -> hyper::Res
     Ok(sender)
 }
 
+/// The largest response is a full history of usage.
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// Time limit for a node's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,16 +59,39 @@ pub(crate) async fn request_json<T: DeserializeOwned>(connection: NodeApi, reque
         .map_err(|error| unavailable(format!("its answer is invalid: {error}")))
 }
 
-pub(crate) async fn request_bytes(mut connection: NodeApi, request: Request<Body>) -> Result<Bytes> {
+/// Returns the function by which the crate `observer` calls other nodes.
+pub(crate) fn calls(state: &ServerState) -> Arc<skep_observer::Call> {
+    let state = state.clone();
+    Arc::new(move |call| {
+        let state = state.clone();
+        Box::pin(async move { make_call(&state, call).await.map_err(|error| error.message) })
+    })
+}
+
+async fn make_call(state: &ServerState, call: skep_observer::HostCall) -> Result<Bytes> {
+    let head = if call.body.is_some() {
+        Request::post(call.path).header("content-type", "application/json")
+    } else {
+        Request::get(call.path)
+    };
+    let request =
+        head.body(Body::from(call.body.unwrap_or_default())).map_err(|error| ApiError::internal(error.to_string()))?;
+    request_within(call.limit, connect(state, &call.node).await?, request).await
+}
+
+pub(crate) async fn request_bytes(connection: NodeApi, request: Request<Body>) -> Result<Bytes> {
+    request_within(RESPONSE_TIMEOUT, connection, request).await
+}
+
+async fn request_within(limit: Duration, mut connection: NodeApi, request: Request<Body>) -> Result<Bytes> {
     let answered = async {
         let (parts, body) = connection.send_request(request).await.map_err(axum::Error::new)?.into_parts();
-        Ok::<_, axum::Error>((parts.status, axum::body::to_bytes(Body::new(body), 16 << 20).await?))
+        Ok::<_, axum::Error>((parts.status, axum::body::to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await?))
     };
-    let answered =
-        tokio::time::timeout(RESPONSE_TIMEOUT, answered).await.map_err(|_| unavailable("it did not answer in time"))?;
+    let answered = tokio::time::timeout(limit, answered).await.map_err(|_| unavailable("it did not answer in time"))?;
     match answered.map_err(|error| unavailable(format!("the connection was lost: {error}")))? {
         (status, body) if status.is_success() => Ok(body),
-        (StatusCode::NOT_FOUND, _) => Err(unavailable("its daemon is too old for this check")),
+        (StatusCode::NOT_FOUND, _) => Err(unavailable(skep_observer::TOO_OLD)),
         (status, _) => Err(unavailable(format!("it answered {status}"))),
     }
 }

@@ -38,6 +38,8 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::leader::routes,
         routes::search::routes,
         routes::monitoring::routes,
+        routes::alerts::routes,
+        routes::timeline::routes,
         routes::log_search::routes,
         routes::tunnels::routes,
         routes::volume_files::routes,

@@ -78,7 +78,7 @@ struct Inner {
 impl ServerState {
     pub fn new(node: Node, builder: Builder, installer: Arc<Installer>, about: About) -> Self {
         let engine = node.engine().clone();
-        let observer = Observer::new(node.clone(), about.data_root.clone());
+        let observer = Observer::new(node.clone(), about.data_root.clone(), about.started_at);
         let deployer = Arc::new(Deployer::new(node.clone(), &about.data_root));
         Self {
             inner: Arc::new(Inner {

@@ -2,6 +2,7 @@
 //! forwards signals to it, reaps all processes, and exits with the command's exit code.
 
 use std::ffi::CString;
+use std::io::{BufRead, Read, Write};
 use std::process::ExitCode;
 
 use nix::sys::signal::{SigSet, Signal};
@@ -36,10 +37,28 @@ fn become_command(words: &[CString]) -> u8 {
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), nix::unistd::getpid());
     process::reset_signals();
-    match execvp(&words[0], words) {
-        Ok(never) => match never {},
-        Err(nix::errno::Errno::ENOENT) => NOT_FOUND,
-        Err(_) => NOT_RUNNABLE,
+    let Err(errno) = execvp(&words[0], words);
+    let command = words[0].to_string_lossy();
+    let is_missing = errno == nix::errno::Errno::ENOENT;
+    let hint = if is_missing { missing_interpreter(&command) } else { String::new() };
+    let _ = writeln!(std::io::stderr(), "init: cannot run {command}: {}{hint}", errno.desc().to_lowercase());
+    if is_missing { NOT_FOUND } else { NOT_RUNNABLE }
+}
+
+/// Explains why a script that exists was "not found". Returns an empty text for any other file.
+pub(crate) fn missing_interpreter(command: &str) -> String {
+    const MAX_LINE_BYTES: u64 = 256;
+    let folders = std::env::var("PATH").unwrap_or_default();
+    let mut paths = [""].into_iter().chain(folders.split(':')).map(|folder| std::path::Path::new(folder).join(command));
+    let Some(file) = paths.find_map(|path| std::fs::File::open(path).ok()) else { return String::new() };
+    let mut line = String::new();
+    let _ = std::io::BufReader::new(file.take(MAX_LINE_BYTES)).read_line(&mut line);
+    match line.strip_prefix("#!").and_then(|rest| rest.split_whitespace().next()) {
+        Some(_) if line.ends_with("\r\n") => {
+            " (the script has Windows line endings, CRLF: convert them to LF)".to_owned()
+        }
+        Some(interpreter) => format!(" (the image lacks the script's interpreter {interpreter})"),
+        None => String::new(),
     }
 }
 

@@ -34,6 +34,7 @@ mod tcp;
 mod tests;
 mod tls;
 mod upstream;
+mod visit;
 mod wire;
 mod workers;
 
@@ -46,3 +47,5 @@ pub use proxy::Proxy;
 pub use table::Plan;
 pub use tls::{acme, authority, pem};
 pub use upstream::Sockets;
+
+pub use visit::{Visit, visit};

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use http::Method;
 use serde::{Deserialize, Serialize};
+use skep_model::usage::RequestCounts;
 
+/// nginx's status for a client that left before the response.
+pub(crate) const CLIENT_CLOSED: u16 = 499;
 /// Upper bounds of the histogram of durations, in seconds. They are Traefik's.
 pub const BUCKETS: [f64; 4] = [0.1, 0.3, 1.2, 5.0];
 
@@ -28,6 +31,26 @@ pub struct Counts {
     /// For each bound of [`BUCKETS`], the number of requests that took at most that long.
     pub buckets: [u64; 4],
     pub response_bytes: u64,
+}
+
+impl RouterCounts {
+    /// Sorts the requests by whose fault their status is.
+    pub fn judged(&self) -> RequestCounts {
+        let Counts { requests, seconds, buckets: [_, _, quick, bearable], .. } = self.counts;
+        let errors = match self.status {
+            CLIENT_CLOSED => requests - bearable,
+            status if skep_model::verdict::is_server_fault(status) => requests,
+            _ => 0,
+        };
+        let refused = if self.status >= 400 { requests - errors } else { 0 };
+        RequestCounts {
+            requests: requests as f64,
+            errors: errors as f64,
+            refused: refused as f64,
+            seconds,
+            slow: (requests - quick) as f64,
+        }
+    }
 }
 
 impl Counts {

@@ -23,14 +23,11 @@ use skep_routes::{dashboard, header, path};
 use crate::access_log::{Line, Log, Outcome};
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::{Client, Exchange};
-use crate::metrics::{Counts, method_label};
+use crate::metrics::{CLIENT_CLOSED, Counts, method_label};
 use crate::table::{self, Plan, RouterState};
 use crate::tls::acme::CHALLENGE_PATH;
 use crate::wire::{Interim, Outbox};
 use crate::{forward, head, middleware, pod_calls};
-
-/// nginx's status for a client that left before the response.
-const CLIENT_CLOSED: u16 = 499;
 
 /// Answers one request. An error closes the connection without a response.
 pub(crate) async fn serve(

@@ -62,7 +62,10 @@ pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
     if response.status().is_success() {
         return Ok(answer);
     }
-    let parts: Vec<_> = ["error", "error_description"].iter().filter_map(|name| answer[name].as_str()).collect();
+    let parts: Vec<_> = ["error", "error_description", "description", "message"]
+        .iter()
+        .filter_map(|name| answer[name].as_str())
+        .collect();
     let reason = (!parts.is_empty()).then(|| skep_model::text::plain(&parts.join(": ")));
     Err(Error::Refused { status: response.status(), reason })
 }

@@ -1,5 +1,6 @@
-//! Sends alerts by webhook, ntfy and mail.
+//! Sends alerts by webhook, ntfy and mail, and to chats.
 
+mod chats;
 mod mail;
 
 use std::collections::BTreeMap;
@@ -18,33 +19,52 @@ pub enum Channel {
     Webhook,
     Ntfy,
     Mail,
+    Slack,
+    Discord,
+    Telegram,
+    Teams,
 }
 
 /// A notification. `firing` has the alerts that have started and `resolved` those that have ended, each as a sentence
 /// under the alert's key.
+#[derive(Clone, Debug, Default)]
 pub struct Message {
     /// Hostname of the manager that sends the notification.
     pub sender: String,
     pub firing: BTreeMap<String, String>,
     pub resolved: BTreeMap<String, String>,
+    /// Sentences that are no alerts, such as that of a deploy.
+    pub news: BTreeMap<String, String>,
+    /// A URL of the dashboard or a command that shows the cause, under the same keys.
+    pub links: BTreeMap<String, String>,
 }
 
 impl Message {
+    /// Returns each sentence with its link, which may be empty.
+    fn items(&self) -> Vec<(String, &str)> {
+        let resolved = self.resolved.values().map(|text| (plain(&format!("Resolved: {text}")), ""));
+        let linked = self
+            .firing
+            .iter()
+            .chain(&self.news)
+            .map(|(key, text)| (plain(text), self.links.get(key).map_or("", String::as_str)));
+        linked.chain(resolved).collect()
+    }
+
     fn lines(&self) -> Vec<String> {
-        let resolved = self.resolved.values().map(|text| format!("Resolved: {text}"));
-        self.firing.values().cloned().chain(resolved).map(|line| plain(&line)).collect()
+        self.items().iter().map(|(text, link)| chats::with_link(text, link)).collect()
     }
 
     fn title(&self) -> String {
-        let lines = self.lines();
+        let lines = self.items();
         let more = if lines.len() > 1 { format!(" (and {} more)", lines.len() - 1) } else { String::new() };
-        format!("[skep {}] {:.80}{more}", plain(&self.sender), lines.first().map_or("", String::as_str))
+        format!("[skep {}] {:.80}{more}", plain(&self.sender), lines.first().map_or("", |(text, _)| text))
     }
 }
 
 impl Channel {
     pub fn configured(settings: &Settings) -> Vec<Self> {
-        [Self::Webhook, Self::Ntfy, Self::Mail]
+        [Self::Webhook, Self::Ntfy, Self::Mail, Self::Slack, Self::Discord, Self::Telegram, Self::Teams]
             .into_iter()
             .filter(|channel| !settings.text(channel.setting()).is_empty())
             .collect()
@@ -55,6 +75,10 @@ impl Channel {
             Self::Webhook => settings::ALERTS_WEBHOOK,
             Self::Ntfy => settings::ALERTS_NTFY,
             Self::Mail => settings::ALERTS_SMTP,
+            Self::Slack => settings::ALERTS_SLACK,
+            Self::Discord => settings::ALERTS_DISCORD,
+            Self::Telegram => settings::ALERTS_TELEGRAM,
+            Self::Teams => settings::ALERTS_TEAMS,
         }
     }
 
@@ -65,11 +89,24 @@ impl Channel {
         let title = message.title();
         let text = message.lines().join("\n");
         let request = match self {
-            Self::Webhook => {
-                // Slack and Mattermost show `text`, in which these three are markup.
-                let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-                let Message { sender, firing, resolved } = message;
-                post()?.json(&json!({ "text": text, "sender": sender, "firing": firing, "resolved": resolved }))
+            Self::Slack => post()?.json(&chats::slack(&message.sender, &message.items())),
+            Self::Teams => post()?.json(&chats::teams(&message.sender, &message.items())),
+            Self::Webhook if !chats::is_discord(url) => {
+                // Slack and Mattermost show `text`.
+                let Message { sender, firing, resolved, news, links } = message;
+                post()?.json(&json!({ "text": chats::for_slack(&text), "sender": sender, "firing": firing, "resolved": resolved, "news": news, "links": links }))
+            }
+            // Without `wait`, Discord answers before it knows whether it takes the message.
+            Self::Discord | Self::Webhook => {
+                post()?.query(&[("wait", "true")]).json(&chats::discord(&message.sender, &message.items()))
+            }
+            Self::Telegram => {
+                let (url, chat) = settings::telegram_call(url).unwrap_or_default();
+                http::client(settings.text(settings::TRUSTED_CA))?.post(url).json(&chats::telegram(
+                    &message.sender,
+                    &message.items(),
+                    chat,
+                ))
             }
             Self::Ntfy => {
                 let priority = if message.firing.is_empty() { "default" } else { "high" };
@@ -84,4 +121,11 @@ impl Channel {
         };
         http::send(request).await.map(drop)
     }
+}
+
+/// Calls the URL of the setting `alerts.heartbeat`.
+#[boxed]
+pub async fn heartbeat(settings: &Settings) -> Result<(), Error> {
+    let client = http::client(settings.text(settings::TRUSTED_CA))?;
+    http::send(client.get(settings.text(settings::ALERTS_HEARTBEAT))).await.map(drop)
 }

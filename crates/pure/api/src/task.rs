@@ -181,6 +181,7 @@ mod tests {
             ..Network::new(net.clone(), spec)
         };
         let task = model::Task {
+            is_on_probation: false,
             id: "t1".parse::<TaskId>().unwrap(),
             meta: Meta { version: 7, created_at: Timestamp::from_secs(1), updated_at: Timestamp::from_secs(2) },
             service_id: "s1".parse().unwrap(),

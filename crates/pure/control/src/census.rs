@@ -17,12 +17,13 @@ use skep_model::NodeId;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
 pub(crate) use skep_model::task_end::{has_ended_well, has_failed};
-use skep_store::{SlotKey, View};
+use skep_model::verdict::SiteCheck;
+use skep_store::{Format, SlotKey, View};
 
-pub use self::attempt::has_ended_with_host;
 pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
+pub use self::attempt::{has_ended_with_host, start_allowance};
 pub use self::gap::Gap;
-pub(crate) use self::migrations::{is_barred_migration, is_migration};
+pub(crate) use self::migrations::{is_barred_migration, is_failed_one_shot, is_migration, is_retried};
 pub use self::rollbacks::{is_rolled_back_job, standing_rollback};
 pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
 
@@ -109,4 +110,14 @@ pub fn desired_nodes<'a>(view: &'a View, service: &Service) -> BTreeSet<&'a Node
         NodeSlot::Closed | NodeSlot::Unfit => false,
     });
     desired.map(|node| &node.id).collect()
+}
+
+/// Whether the leader checks the service's routes and ports, if it has any.
+pub(crate) fn is_visited(view: &View, service: &Service) -> bool {
+    let spec = &service.spec;
+    let is_on = view.format() >= Format::THIRD && !crate::large_swarm::is_large(view);
+    is_on
+        && !spec.mode.is_job()
+        && !view.is_scheduled(spec)
+        && SiteCheck::read(&spec.labels).is_ok_and(|check| check != SiteCheck::Off)
 }

@@ -12,6 +12,7 @@ use skep_model::resource::Resource;
 use skep_model::route_set::RouteSet;
 use skep_model::settings::Settings;
 use skep_model::stack::{Phase, Stack};
+use skep_model::verdict::SiteVerdict;
 use skep_model::volume::Volume;
 use skep_model::workload::WorkloadProgress;
 use skep_store::{Event, Object};
@@ -79,6 +80,7 @@ impl Dirty {
             }
             Object::Resource(..) if event.is_about::<AutomationRecord>() => self.services.extend(event.name().parse()),
             Object::Resource(..) if event.is_about::<WorkloadProgress>() => self.services.extend(event.name().parse()),
+            Object::Resource(..) if event.is_about::<SiteVerdict>() => self.services.extend(event.name().parse()),
             Object::Resource(old, new) => {
                 self.resources = true;
                 // A migration may begin only in one phase of a deploy.

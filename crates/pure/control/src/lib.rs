@@ -13,7 +13,7 @@
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
 //! [`volumes`] (data), [`stacks`] (deploys), [`automation`] (load and images).
-//! [`census`] has the facts that they share.
+//! [`census`] has the facts that they share. [`visits`] judges whether visitors are served.
 #![forbid(unsafe_code)]
 
 mod ctx;
@@ -51,6 +51,7 @@ pub mod recovery;
 pub mod routing;
 pub mod sharing;
 pub mod stacks;
+pub mod visits;
 pub mod volumes;
 
 #[cfg(test)]

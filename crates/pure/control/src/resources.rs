@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use skep_model::access::EndedSession;
+use skep_model::alerts::Silence;
 
 use crate::dirty::Dirty;
 use crate::plan::Plan;
@@ -16,6 +17,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
     // Before the conversion, a plan cannot change resources that have an old form.
     if (dirty.everything || dirty.resources) && plan.view().is_converted() {
         forget_ended_sessions(plan);
+        forget_ended_silences(plan);
     }
 }
 
@@ -26,6 +28,17 @@ fn forget_ended_sessions(plan: &mut Plan) {
     let expired = view.all::<EndedSession>().filter(|ended| ended.spec.0.plus(CLOCK_MARGIN) <= now);
     for removal in expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)) {
         plan.push(removal);
+    }
+}
+
+fn forget_ended_silences(plan: &mut Plan) {
+    let view = plan.view().clone();
+    for silence in view.all::<Silence>() {
+        if plan.has_come(silence.spec.until)
+            && let Some(removal) = view.delete::<Silence>(silence.name)
+        {
+            plan.push(removal);
+        }
     }
 }
 

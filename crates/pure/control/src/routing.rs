@@ -11,16 +11,19 @@ use skep_model::access::{Account, Token};
 use skep_model::kubernetes::calls::{CallRule, ProxiedPod};
 use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
+use skep_model::resource::Resource;
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
+use skep_model::verdict::{SiteVerdict, TAKE_LABEL};
 use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::certificates::{self, Issuer};
+use skep_routes::claims::{self, Claims};
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
 use skep_routes::{Files, selection};
-use skep_store::{Event, Object, View};
+use skep_store::{Event, Format, Object, View};
 
 #[derive(Default)]
 pub struct Routing {
@@ -40,7 +43,7 @@ pub struct Routing {
     pub(crate) networks: BTreeSet<NetworkId>,
     /// True while the proxies get their routes and certificates, and the proxy that they replace has the ports.
     is_prepared: bool,
-    config: OnceLock<Config>,
+    config: OnceLock<Arc<Config>>,
 }
 
 impl Routing {
@@ -70,7 +73,10 @@ impl Routing {
             let node = node.as_ref().filter(|node| !node.description.containers.is_empty())?;
             Some((node.description.containers.clone(), node.manager.is_some()))
         };
+        let default_port =
+            |resource: &Option<Arc<Resource>>| resource.as_ref()?.of_kind::<SiteVerdict>()?.spec.default_port;
         matches!(&event.object, Object::Node(old, new) if reported(old) != reported(new))
+            || matches!(&event.object, Object::Resource(old, new) if default_port(old) != default_port(new))
             || event.is_about::<ProxySettings>()
             || event.is_about::<settings::Settings>()
             || event.is_about::<Account>()
@@ -85,6 +91,12 @@ impl Routing {
         // The labels of a replaced proxy have become settings.
         let labels_of = |service: &&Arc<Service>| match take_over {
             Some((replaced, _)) if replaced == service.spec.name => Labels::new(),
+            _ if taker(view, service).is_some() => {
+                // Other services may use its middlewares.
+                let mut labels = selection::public_labels(&service.spec, &settings);
+                labels.retain(|key, _| key.starts_with("traefik.http.middlewares."));
+                labels
+            }
             _ => selection::public_labels(&service.spec, &settings),
         };
         let public: Vec<Labels> = candidates.iter().map(labels_of).collect();
@@ -165,9 +177,7 @@ impl Routing {
                 .filter(|it| it.protocol == Protocol::Tcp)
                 .map(|it| it.target_port)
                 .min()
-                .or_else(|| {
-                    exposed_port(view, service).filter(|_| labels.keys().any(|key| key.starts_with("VIRTUAL_HOST")))
-                }),
+                .or_else(|| default_port(view, service)),
             virtual_ips: vips.map(|vip| (vip.network_id.clone(), vip.ip())).collect(),
             labels,
             container: None,
@@ -193,14 +203,18 @@ impl Routing {
 
     /// Returns the compiled routes, which are kept for as long as this routing is. `view` is the one that it is of.
     pub fn config(&self, view: &View) -> &Config {
-        self.config.get_or_init(|| self.compile(view))
+        self.config.get_or_init(|| {
+            if std::ptr::eq(self, &*Self::of(view)) {
+                view.revised(Compiled::of).config.clone()
+            } else {
+                Arc::new(self.compile(view))
+            }
+        })
     }
 
     /// Compiles the routes that all hosts have.
     pub fn compile(&self, view: &View) -> Config {
-        let of_routes = route_sets::secrets(view);
-        let files = proxy::files(view.secrets().map(|secret| &**secret).chain(&of_routes));
-        self.compile_with(&containers::OfNode::new(), &files)
+        self.compile_with(&containers::OfNode::new(), &files_of(view))
     }
 
     /// Compiles the routes of a node with these containers.
@@ -248,6 +262,31 @@ impl Routing {
     }
 }
 
+/// Compiled routes with their inputs. Most changes of the state leave these alone.
+struct Compiled {
+    inputs: (Labels, Vec<Arc<RoutedService>>, BTreeMap<u16, String>, Files),
+    config: Arc<Config>,
+}
+
+impl Compiled {
+    fn of(view: &View, other: Option<&Self>) -> Self {
+        let routing = Routing::of(view);
+        let inputs = (
+            routing.settings.clone(),
+            routing.services.values().cloned().collect(),
+            routing.dashboard.clone(),
+            files_of(view),
+        );
+        let kept = other.filter(|other| other.inputs == inputs).map(|other| other.config.clone());
+        Self { config: kept.unwrap_or_else(|| Arc::new(routing.compile(view))), inputs }
+    }
+}
+
+fn files_of(view: &View) -> Files {
+    let of_routes = route_sets::secrets(view);
+    proxy::files(view.secrets().map(|secret| &**secret).chain(&of_routes))
+}
+
 pub(crate) fn identity_name(service: &str) -> String {
     format!("*.{}", identity_domain(service))
 }
@@ -284,13 +323,17 @@ fn ports_in_take_over(view: &View, settings: &Settings, replaced: &str, stage: S
     ports.map(|port| (port, owner(port).map(str::to_owned))).collect()
 }
 
-/// Returns the only port that the image exposes, as the newest task that has run reports it.
-fn exposed_port(view: &View, service: &Service) -> Option<u16> {
+/// Returns the only port that the image exposes, as the newest task that serves reports it.
+pub(crate) fn exposed_port(view: &View, service: &Service) -> Option<u16> {
     let started = view.tasks_of_service(&service.id).filter_map(|task| {
-        let container = task.status.container.as_ref().filter(|container| container.exposed_port.is_some())?;
-        Some((task.status.state == TaskState::Running, task.meta.created_at, container.exposed_port))
+        let container = task
+            .status
+            .container
+            .as_ref()
+            .filter(|container| container.pid != 0 || container.exposed_port.is_some())?;
+        Some((task.can_serve(), task.is_wanted(), task.meta.created_at, container.exposed_port))
     });
-    started.max()?.2
+    started.max()?.3
 }
 
 fn publisher(view: &View, port: u16) -> Option<&Arc<Service>> {
@@ -311,4 +354,34 @@ pub fn dashboard(view: &View) -> Result<(u16, String), String> {
         )),
         None => Ok((port, settings.text(DASHBOARD_DOMAIN).to_owned())),
     }
+}
+
+/// Returns the port of routes that name none, if the service publishes none. The verdict has the one on which
+/// tasks have answered.
+fn default_port(view: &View, service: &Service) -> Option<u16> {
+    let remembered = view.verdict(&service.id).and_then(|verdict| verdict.default_port);
+    let has_variable = service.spec.task.container.env.iter().any(|line| line.starts_with("VIRTUAL_HOST"));
+    if !has_variable && (view.format() < Format::THIRD || crate::large_swarm::is_large(view)) {
+        return None;
+    }
+    remembered.or_else(|| exposed_port(view, service))
+}
+
+/// Returns the service of another stack that has taken all domains of this one. It does so once a task has run.
+pub(crate) fn taker<'a>(view: &'a View, service: &Service) -> Option<&'a Arc<Service>> {
+    struct Takers(Vec<ServiceId>);
+    let takers = view.derived(|view| {
+        let labelled = view.services().filter(|service| service.spec.labels.contains_key(TAKE_LABEL));
+        let has_run = |service: &&Arc<Service>| {
+            view.tasks_of_service(&service.id).any(|task| task.ran_since.is_some())
+                || view.verdict(&service.id).is_some_and(|verdict| verdict.has_served)
+        };
+        Takers(labelled.filter(has_run).map(|service| service.id.clone()).collect())
+    });
+    let claims_of = |spec| Claims::of(spec, &Settings::parse(&view.only::<ProxySettings>().0, &Files::new()));
+    let mut candidates = takers.0.iter().filter_map(|id| view.service(id));
+    candidates.find(|taker| {
+        claims::names(&taker.spec, TAKE_LABEL, &service.spec)
+            && claims_of(&taker.spec).covers(&claims_of(&service.spec))
+    })
 }

@@ -257,6 +257,7 @@ impl<T> Writer<T> {
         if view.format() < Format::THIRD {
             let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
             containers.for_each(|container| container.anonymous_volumes.clear());
+            reports.iter_mut().for_each(|report| report.status.check = None);
         }
         reports.iter_mut().for_each(|report| excuse_if_given_up(view, report));
         drop_repeated(view, &mut reports);

@@ -20,6 +20,14 @@ pub enum Role {
 }
 
 impl Role {
+    pub fn may_change(&self, stack: &str) -> bool {
+        match self {
+            Self::Admin => true,
+            Self::Operator(stacks) => stacks.contains(stack),
+            Self::ReadOnly => false,
+        }
+    }
+
     /// The role of somebody who has both.
     #[must_use]
     pub fn union(self, other: Self) -> Self {

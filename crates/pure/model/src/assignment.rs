@@ -159,6 +159,9 @@ pub struct EndpointRecord {
     pub aliases: Vec<String>,
     /// May get new connections: running, healthy if it has a health check, and not asked to stop.
     pub serving: bool,
+    /// Other tasks reach it while no task of its service serves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_becoming_healthy: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -37,11 +37,26 @@ pub struct Explanation {
 }
 
 impl Explanation {
+    /// Adds the findings that it does not have yet.
+    pub fn add(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        for finding in findings {
+            if self.findings.iter().all(|known| known.says != finding.says) {
+                self.findings.push(finding);
+            }
+        }
+    }
+
     /// Returns the position of the finding that names the cause. A stalled update and a task that is being started
     /// are consequences if there is any other finding.
     pub fn cause(&self) -> Option<usize> {
         let is_cause = |finding: &Finding| !matches!(finding.about, Topic::Update | Topic::Starting);
-        self.findings.iter().position(is_cause).or((!self.findings.is_empty()).then_some(0))
+        // An update that only takes time has no advice.
+        let says_more = |finding: &Finding| finding.about == Topic::Starting || !finding.advice.is_empty();
+        self.findings
+            .iter()
+            .position(is_cause)
+            .or(self.findings.iter().position(says_more))
+            .or((!self.findings.is_empty()).then_some(0))
     }
 }
 

@@ -89,10 +89,23 @@ pub const ALL: &[Label] = &[
     by_user(
         "skep.http.port",
         Object::Service,
-        "a port; default: the lowest task port that is published, or 80",
+        "a port; default: the lowest task port that is published, else the only exposed one, else 80",
         "Port of the tasks to which the proxy sends requests",
     ),
     by_user("skep.http.middlewares", Object::Service, "names of middlewares", "Middlewares of the `skep.http` routes"),
+    by_user(
+        "skep.check",
+        Object::Service,
+        "a path, `port` or `off`; default: the path of its route",
+        "Page that the leader asks each task for, to judge whether visitors are served",
+    ),
+    by_user("skep.domains.take-from", Object::Service, "a stack", "Takes domains that this other stack has"),
+    by_user(
+        "skep.domains.share-with",
+        Object::Service,
+        "a stack",
+        "Allows the same domains and routers as in this other stack",
+    ),
     by_user("skep.east-west", Object::Service, "a port", "Port on which other services call this one by mutual TLS"),
     by_user(
         "skep.east-west.allow",

@@ -74,6 +74,12 @@ pub struct Attempts {
     pub errors: u64,
 }
 
+impl Attempts {
+    pub fn error_rate(self) -> f64 {
+        self.errors as f64 / self.requests.max(1) as f64
+    }
+}
+
 impl Comparison {
     /// The score at which a canary fails. A canary that is as good as the old tasks reaches it once in so many trials.
     pub const FAILING_SCORE: f64 = 1000.0;
@@ -83,6 +89,15 @@ impl Comparison {
             own.requests = own.requests.saturating_add(other.requests);
             own.errors = own.errors.saturating_add(other.errors);
         }
+    }
+
+    /// Whether the canary must not pass at the end of its time: it has failed more than twice as often as the old
+    /// tasks, and either often or beyond chance.
+    pub fn speaks_against_canary(&self) -> bool {
+        const DOUBTFUL_SCORE: f64 = 20.0;
+        const HIGH_ERROR_RATE: f64 = 0.1;
+        let is_worse = self.new.error_rate() > 2.0 * self.old.error_rate();
+        is_worse && (self.new.error_rate() >= HIGH_ERROR_RATE || self.score() >= DOUBTFUL_SCORE)
     }
 
     /// The likelihood ratio of "the canary fails five times as often" to "both fail alike".
@@ -100,6 +115,6 @@ impl std::fmt::Display for Comparison {
         let Self { new, old } = self;
         write!(formatter, "{} errors in {} requests, ", new.errors, new.requests)?;
         write!(formatter, "against {} in {} of the old tasks ", old.errors, old.requests)?;
-        write!(formatter, "(score {:.1}, fails at {})", self.score(), Self::FAILING_SCORE)
+        write!(formatter, "(score {:.1}, fails early at {})", self.score(), Self::FAILING_SCORE)
     }
 }

@@ -22,7 +22,7 @@ pub use self::volumes::{
 };
 use crate::anywhere::PathKind;
 use crate::explain::Finding;
-use crate::usage::Usage;
+use crate::usage::{RequestCounts, Usage};
 
 /// By id. In a difference, `None` removes the row.
 pub type Rows<T> = BTreeMap<String, Option<T>>;
@@ -45,6 +45,8 @@ pub struct Overview {
     pub unlisted_running: usize,
     /// By the id of a node or task.
     pub usage: Rows<Usage>,
+    /// By the id of a service for all its routes together, and by that id, a space and a route for each.
+    pub traffic: Rows<TrafficRow>,
     pub alerts: Rows<String>,
     /// Volumes of services, by name.
     pub volumes: Rows<VolumeRow>,
@@ -101,7 +103,7 @@ pub struct ServiceRow {
     pub desired: u64,
     pub ports: String,
     pub health: Health,
-    /// The first finding of `skep service explain`, while tasks are missing or failing.
+    /// The cause in `skep service explain`, while tasks are missing or visitors are not served.
     pub finding: Option<Finding>,
     /// The problem will not go away by waiting.
     pub failing: bool,
@@ -170,6 +172,18 @@ pub struct LogLine {
     pub text: String,
 }
 
+/// The requests that the proxies of all hosts have passed to a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TrafficRow {
+    /// The service's id.
+    pub service: String,
+    /// The host and path; empty for the sum of all routes.
+    pub route: String,
+    /// Per second, between the last two samples.
+    pub rates: RequestCounts,
+}
+
 impl Overview {
     /// Returns the message that turns `old` into this overview.
     #[must_use]
@@ -188,6 +202,7 @@ impl Overview {
             stacks: rows(&self.stacks, &old.stacks),
             tasks: rows(&self.tasks, &old.tasks),
             usage: rows(&self.usage, &old.usage),
+            traffic: rows(&self.traffic, &old.traffic),
             alerts: rows(&self.alerts, &old.alerts),
             volumes: rows(&self.volumes, &old.volumes),
             backup_target: rows(&self.backup_target, &old.backup_target),
@@ -207,6 +222,7 @@ impl Overview {
         rows(&mut self.stacks, difference.stacks);
         rows(&mut self.tasks, difference.tasks);
         rows(&mut self.usage, difference.usage);
+        rows(&mut self.traffic, difference.traffic);
         rows(&mut self.alerts, difference.alerts);
         rows(&mut self.volumes, difference.volumes);
         rows(&mut self.backup_target, difference.backup_target);

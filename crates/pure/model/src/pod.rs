@@ -174,6 +174,11 @@ impl ServiceSpec {
 }
 
 impl TaskStatus {
+    /// Whether the task can answer new connections, as far as its host knows.
+    pub fn can_serve(&self) -> bool {
+        self.state == TaskState::Running && self.pod.as_ref().is_none_or(|pod| pod.is_serving)
+    }
+
     /// Orders the reports that have the same state.
     pub fn sequence(&self) -> u64 {
         self.pod.as_ref().map_or(0, |pod| pod.sequence)
@@ -190,12 +195,14 @@ impl TaskStatus {
 impl Task {
     /// Whether it runs and all its containers are well. Unlike a task's state, this can become false again.
     pub fn is_ready(&self) -> bool {
-        self.status.state == TaskState::Running && self.status.pod.as_ref().is_none_or(|pod| pod.is_ready)
+        self.status.state == TaskState::Running
+            && self.status.pod.as_ref().is_none_or(|pod| pod.is_ready)
+            && !self.is_on_probation
     }
 
     /// Whether it can answer new connections.
     pub fn can_serve(&self) -> bool {
-        self.status.state == TaskState::Running && self.status.pod.as_ref().is_none_or(|pod| pod.is_serving)
+        self.status.can_serve() && !self.is_on_probation
     }
 
     pub fn failures_in_place(&self) -> Option<&Failures> {

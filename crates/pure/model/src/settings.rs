@@ -28,6 +28,7 @@ enum Kind {
     Domain,
     /// A URL with one of these schemes.
     Url(&'static [&'static str]),
+    Telegram,
     Roles,
 }
 
@@ -56,9 +57,16 @@ settings! {
     NETWORK_ANYWHERE: "network.anywhere", "false", Kind::Switch, "Hosts may be behind NAT; all overlays are encrypted";
     KUBERNETES_ENABLED: "kubernetes.enabled", "false", Kind::Switch, "Managers serve the Kubernetes API";
     KUBERNETES_PORT: "kubernetes.port", "6443", Kind::Number(u16::MAX), "TLS port of that API on every manager";
-    METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
+    METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep 30 days of usage and traffic";
     ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
     ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";
+    ALERTS_SLACK: "alerts.slack", "", HTTP, "URL of an incoming webhook of Slack";
+    ALERTS_DISCORD: "alerts.discord", "", HTTP, "URL of a webhook of Discord";
+    ALERTS_TEAMS: "alerts.teams", "", HTTP, "URL of a webhook of a workflow in Microsoft Teams";
+    ALERTS_TELEGRAM: "alerts.telegram", "", Kind::Telegram, "A bot's token and a chat's id: TOKEN@CHAT";
+    ALERTS_HEARTBEAT: "alerts.heartbeat", "", HTTP, "URL that the leader calls for as long as the swarm works";
+    ALERTS_HEARTBEAT_EVERY: "alerts.heartbeat-every", "1m", Kind::Duration, "Time between two such calls";
+    ALERTS_DEPLOYS: "alerts.deploys", "false", Kind::Switch, "The channels are told of each deploy that succeeds";
     ALERTS_SMTP: "alerts.smtp", "", SMTP, "Mail server: smtps://USER:PASSWORD@HOST";
     ALERTS_MAIL_FROM: "alerts.mail-from", "", Kind::Text, "Sender of mails; else the first recipient";
     ALERTS_MAIL_TO: "alerts.mail-to", "", Kind::Text, "Recipients, separated by commas";
@@ -66,6 +74,25 @@ settings! {
     ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
     FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
     TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for all outgoing TLS";
+}
+
+/// The settings that each switch on one channel for alerts.
+pub const ALERT_CHANNELS: [&Setting; 7] =
+    [ALERTS_WEBHOOK, ALERTS_NTFY, ALERTS_SMTP, ALERTS_SLACK, ALERTS_DISCORD, ALERTS_TELEGRAM, ALERTS_TEAMS];
+/// The settings that a leader of release 0.2.0 would ignore.
+pub const OF_THIRD_FORMAT: [&Setting; 6] =
+    [ALERTS_SLACK, ALERTS_DISCORD, ALERTS_TELEGRAM, ALERTS_TEAMS, ALERTS_HEARTBEAT, ALERTS_DEPLOYS];
+
+/// Returns the URL of `sendMessage` and the chat that a value of [`ALERTS_TELEGRAM`] stands for.
+pub fn telegram_call(value: &str) -> Option<(String, &str)> {
+    if value.starts_with("https://") || value.starts_with("http://") {
+        let (_, query) = value.split_once("/sendMessage?")?;
+        return Some((value.to_owned(), query.split('&').find_map(|pair| pair.strip_prefix("chat_id="))?));
+    }
+    let (token, chat) = value.split_once('@')?;
+    let is_token =
+        token.contains(':') && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":-_".contains(&byte));
+    (is_token && !chat.is_empty()).then(|| (format!("https://api.telegram.org/bot{token}/sendMessage"), chat))
 }
 
 /// The values that were set, by key.
@@ -108,7 +135,7 @@ impl Settings {
     pub fn shown(&self, setting: &Setting) -> &str {
         match (self.text(setting), &setting.kind) {
             ("", _) => "",
-            (_, Kind::Password) => "(hidden)",
+            (_, Kind::Password | Kind::Telegram) => "(hidden)",
             (_, Kind::Url(_)) if setting.key != OIDC_ISSUER.key => "(hidden)",
             _ if setting.key == TRUSTED_CA.key => "(set)",
             (text, _) => text,
@@ -149,6 +176,10 @@ impl Kind {
             Self::Url(schemes) => (
                 value.split_once("://").is_some_and(|(scheme, rest)| schemes.contains(&scheme) && !rest.is_empty()),
                 format!("a URL that starts with {}://", schemes.join(":// or ")),
+            ),
+            Self::Telegram => (
+                telegram_call(value).is_some(),
+                "like 123456:ABC-DEF@-1001234, or the URL of sendMessage with ?chat_id=".to_owned(),
             ),
             Self::Roles => (roles(value).is_some(), "like ops=admin;shop=operator:shop;staff=read-only".to_owned()),
         };

@@ -12,6 +12,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use crate::check::FailedCheck;
 use crate::connectivity::{NetworkAttachmentConfig, PortConfig};
 use crate::generic::GenericResource;
 use crate::lifecycle::Lifecycle;
@@ -119,6 +120,9 @@ pub struct Task {
     /// The grace period that its deletion asked for. It replaces that of the spec, and can only be shortened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_grace: Option<Duration>,
+    /// True until the leader has seen the task answer. Meanwhile it gets no connections, and old tasks stay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_probation: bool,
     /// Iteration of the job that it belongs to.
     pub job_iteration: Option<u64>,
     /// Its share of the node's generic resources.
@@ -197,6 +201,9 @@ pub struct TaskStatus {
     pub addresses: BTreeMap<NetworkId, Ipv4Addr>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<Box<PodStatus>>,
+    /// Present while its health check keeps it from running, or has marked it as unhealthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<Box<FailedCheck>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,7 +212,7 @@ pub struct ContainerStatus {
     pub container_id: String,
     pub pid: i64,
     pub exit_code: i64,
-    /// The container's only exposed TCP port. It is reported only for a service with nginx-proxy's variables.
+    /// The container's only exposed TCP port. Routes that name no port lead there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exposed_port: Option<u16>,
     /// Paths at which the container has anonymous volumes. Their data ends with the task.

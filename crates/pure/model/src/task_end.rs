@@ -19,7 +19,7 @@ pub fn has_failed(service: &Service, task: &Task) -> bool {
 
 /// Whether the service is meant to run for ever. Most Compose files have no `restart`, so a port, a route or a health
 /// check marks a server, too.
-fn is_server(spec: &ServiceSpec) -> bool {
+pub fn is_server(spec: &ServiceSpec) -> bool {
     let has_port = spec.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
     let check = spec.task.container.healthcheck.as_ref().and_then(|check| check.test.first());
     let always_restarts = spec.task.restart.unwrap_or_default().condition == RestartCondition::Any;
@@ -28,5 +28,6 @@ fn is_server(spec: &ServiceSpec) -> bool {
         || has_port
         || has_probes
         || spec.labels.contains_key(HTTP_LABEL)
+        || spec.labels.keys().any(|key| key.starts_with("traefik.http.routers."))
         || check.is_some_and(|kind| kind != "NONE")
 }

@@ -24,6 +24,11 @@ impl Timestamp {
         Self::from_secs(self.0.div_euclid(1_000_000_000))
     }
 
+    /// RFC 3339 with nine fraction digits, which sorts as text.
+    pub fn sortable(self) -> String {
+        format!("{}.{:09}Z", self.whole_seconds().to_string().trim_end_matches('Z'), self.0.rem_euclid(1_000_000_000))
+    }
+
     pub fn is_zero(self) -> bool {
         self.0 == 0
     }

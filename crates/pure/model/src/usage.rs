@@ -1,4 +1,4 @@
-//! The resources that nodes and tasks use.
+//! The resources that nodes and tasks use, and the requests that routes get.
 
 use std::collections::BTreeMap;
 
@@ -51,4 +51,53 @@ pub struct Sample {
     pub paths: HostPaths,
     /// By the container's id.
     pub containers: BTreeMap<String, Usage>,
+    /// The proxy's totals, by router.
+    pub routers: BTreeMap<String, RequestCounts>,
+}
+
+/// Requests through the proxy: totals in a host's report, and rates per second elsewhere.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RequestCounts {
+    pub requests: f64,
+    /// Requests with a status from 500, and those whose client gave up after more than 5 seconds.
+    pub errors: f64,
+    /// Requests that were the client's fault, such as those with 404.
+    pub refused: f64,
+    /// Sum of the durations. Divided by `Requests`, it is the mean latency.
+    pub seconds: f64,
+    /// Requests that took more than 1.2 seconds.
+    pub slow: f64,
+}
+
+impl RequestCounts {
+    /// Returns the fields, padded to a point of a history.
+    pub fn to_array(self) -> [f64; Usage::FIELDS] {
+        [self.requests, self.errors, self.refused, self.seconds, self.slow, 0.0, 0.0]
+    }
+
+    pub fn from_array([requests, errors, refused, seconds, slow, ..]: [f64; Usage::FIELDS]) -> Self {
+        Self { requests, errors, refused, seconds, slow }
+    }
+
+    fn zip(self, other: Self, combine: impl Fn(f64, f64) -> f64) -> Self {
+        let (own, other) = (self.to_array(), other.to_array());
+        Self::from_array(std::array::from_fn(|field| combine(own[field], other[field])))
+    }
+
+    pub fn add(&mut self, other: Self) {
+        *self = self.zip(other, |own, other| own + other);
+    }
+
+    /// Returns the growth of totals. A proxy that was restarted has counted from zero.
+    #[must_use]
+    pub fn since(self, earlier: Option<&Self>) -> Self {
+        let earlier = earlier.copied().filter(|earlier| earlier.requests <= self.requests);
+        self.zip(earlier.unwrap_or_default(), |now, before| (now - before).max(0.0))
+    }
+
+    #[must_use]
+    pub fn per(self, seconds: f64) -> Self {
+        Self::from_array(self.to_array().map(|total| total / seconds))
+    }
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
-use skep_model::alerts::{Problems, SentAlerts};
+use skep_model::alerts::{ALL_ALERTS, Problems, SentAlerts, Silence};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
-use skep_model::overview::{BackupRow, FailedMove, Overview, each};
+use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ServiceRow, Tone, each};
 use skep_model::settings::{ALERTS_DELAY, ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
+use skep_model::timeline::RETENTION;
 use skep_model::usage::Usage;
+use skep_model::volume::Volume;
 use skep_store::View;
 
 /// The one alert that every manager sends by itself.
@@ -40,9 +42,10 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
             add("disk-filling", &node.name, text);
         }
     }
-    for (_, service) in each(&overview.services).filter(|(_, service)| service.failing && !service.lacks_data) {
-        let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
-        add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
+    for (_, service) in each(&overview.services) {
+        if let Some(text) = of_service(overview, service) {
+            add("task-failing", &service.name, text);
+        }
     }
     let automated = each(&overview.services).flat_map(|(_, service)| &service.automation);
     for row in automated.filter(|row| !row.problem.is_empty()) {
@@ -101,6 +104,81 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         );
     }
     found
+}
+
+/// Every state that is not green is a problem, but for a change under way that leaves all tasks running. All have one
+/// key, so that a service which goes from bad to worse causes one message.
+fn of_service(overview: &Overview, service: &ServiceRow) -> Option<String> {
+    let ServiceRow { name, health: Health { state, tone, summary }, .. } = service;
+    if service.lacks_data {
+        return None;
+    }
+    if service.failing {
+        let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |finding| &finding.says);
+        let state = if ["down", "unhealthy"].contains(&state.as_str()) { state } else { "failing" };
+        return Some(format!("Service {name} is {state}. {reason}"));
+    }
+    let stack = overview.stacks.get(&service.stack).and_then(Option::as_ref);
+    let has_own_alert = stack.is_some_and(|stack| !stack.deploy_failure.is_empty())
+        || service.automation.iter().any(|row| !row.problem.is_empty())
+        || state == crate::verdict::NO_CERTIFICATE;
+    match state.as_str() {
+        "starting" => Some(format!("Service {name} is still starting. {summary}")),
+        "degraded" => Some(format!("Service {name} is degraded. {summary}")),
+        _ if *tone >= Tone::Warning && !has_own_alert => Some(format!("Service {name} needs attention. {summary}")),
+        _ => None,
+    }
+}
+
+/// Refuses a subject that names nothing, because a mistyped one would silence nothing.
+pub fn new_silence(
+    view: &View,
+    present: &Problems,
+    subject: String,
+    time: Duration,
+    now: Timestamp,
+) -> Result<Silence, String> {
+    if time.is_zero() || time > RETENTION {
+        return Err("a silence lasts from one second to 30 days".to_owned());
+    }
+    let name = subject.rsplit('/').next().unwrap_or_default();
+    let exists = crate::stacks::exists(view, name)
+        || view.service_named(name).is_some()
+        || view.get::<Volume>(name).is_some()
+        || view.nodes().any(|node| node.description.hostname == name);
+    let silence = Silence { subject, until: now.plus(time).whole_seconds() };
+    if exists || silence.subject == ALL_ALERTS || present.keys().any(|key| silence.covers(key)) {
+        return Ok(silence);
+    }
+    Err(format!(
+        "{:.100} is no stack, service, node, volume or present alert: see `skep alert ls`, or silence {ALL_ALERTS}",
+        silence.subject
+    ))
+}
+
+/// Returns the end of the longest silence that covers an alert.
+pub fn silenced_until(view: &View, key: &str, now: Timestamp) -> Option<Timestamp> {
+    let covering = view.all::<Silence>().filter(|silence| silence.spec.covers(key));
+    covering.map(|silence| silence.spec.until).filter(|until| *until > now).max()
+}
+
+/// Returns the page of the dashboard and the command that show an alert's cause.
+pub fn cause_of(view: &View, key: &str) -> (String, String) {
+    let (kind, name) = key.split_once('/').unwrap_or((key, ""));
+    let pair = |page: &str, command: &str| (format!("#/{page}"), format!("skep {command}"));
+    match kind.split('-').next().unwrap_or_default() {
+        "task" | "automation" if let Some(service) = view.service_named(name) => {
+            pair(&format!("services/{}", service.id), &format!("service explain {name}"))
+        }
+        "deploy" | "git" => pair(&format!("stacks/{name}"), &format!("timeline {name}")),
+        "node" | "disk" if let Ok(node) = view.find_node(name) => {
+            pair(&format!("nodes/{}", node.id), &format!("timeline {name}"))
+        }
+        "volume" | "standby" => pair(&format!("volumes/{name}"), "volume ls"),
+        "backup" => pair("backups", "backup status"),
+        "certificate" => pair("domains", "proxy certificates"),
+        _ => pair("timeline", "timeline"),
+    }
 }
 
 /// Returns the problems of names that have no certificate. Each name has its reason if everybody may read that.
@@ -186,6 +264,11 @@ impl Alerts {
         self.firing.retain(|key, _| self.changing.contains_key(key));
         self.firing.extend(present.clone().into_iter().filter(|(key, _)| !self.changing.contains_key(key)));
         self.changing.values().min().map(|since| since.plus(delay))
+    }
+
+    /// Whether an alert is about to start.
+    pub(crate) fn is_one_starting(&self) -> bool {
+        self.changing.keys().any(|key| !self.firing.contains_key(key))
     }
 
     pub fn firing(&self) -> &Problems {

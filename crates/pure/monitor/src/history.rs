@@ -1,5 +1,5 @@
-//! A day of usage in bounded memory: for each series the last hour in steps of 30 seconds, and the last day in steps
-//! of 5 minutes. Times are seconds since 1970.
+//! Usage in bounded memory: for each series the last hour in steps of 30 seconds, the last day in steps of 5 minutes,
+//! and the last 30 days in steps of an hour. Times are seconds since 1970.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,6 +9,9 @@ use skep_model::usage::Usage;
 
 const HOUR: Tier = Tier { step: 30, points: 120 };
 const DAY: Tier = Tier { step: 300, points: 288 };
+const MONTH: Tier = Tier { step: 3600, points: 720 };
+/// The month of a series has 10 KiB, so this is 10 MiB.
+const MAX_MONTHS: usize = 1000;
 /// A series has 5.6 KiB, so this is 14 MiB.
 const MAX_SERIES: usize = 2500;
 /// A value is stored as its logarithm in 16 bits: from 0.0001 to 10¹⁵, with an error of 0.04%.
@@ -23,9 +26,20 @@ struct Tier {
     points: u64,
 }
 
-/// Two rings for each series by name: the last hour and the last day.
-#[derive(Default, Serialize, Deserialize)]
-pub struct History(BTreeMap<String, [Ring; 2]>);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span {
+    Hour,
+    Day,
+    Month,
+}
+
+/// The rings of each series, by name.
+#[derive(Default)]
+pub struct History {
+    /// The last hour and the last day.
+    recent: BTreeMap<String, [Ring; 2]>,
+    months: BTreeMap<String, Ring>,
+}
 
 /// Response of `GET /skep/usage`.
 #[derive(Debug, PartialEq, Serialize)]
@@ -41,54 +55,77 @@ impl History {
     /// Records the usage during a time. If the history is full, a new series replaces the one that ended first, and is
     /// dropped if none has ended.
     pub fn record(&mut self, series: &str, during: RangeInclusive<u64>, usage: Usage) {
-        if self.0.len() >= MAX_SERIES && !self.0.contains_key(series) {
-            let ended = self.0.iter().filter(|(_, [hour, _])| hour.newest + 4 < during.start() / HOUR.step);
-            let Some((first, _)) = ended.min_by_key(|(_, [hour, _])| hour.newest) else { return };
-            self.0.remove(&first.clone());
+        if make_room(&mut self.recent, series, MAX_SERIES, |[hour, _]| hour.newest + 4, during.start() / HOUR.step) {
+            let rings = self.recent.entry(series.to_owned()).or_insert_with(|| [HOUR, DAY].map(Ring::new));
+            rings.iter_mut().zip([HOUR, DAY]).for_each(|(ring, tier)| ring.record(tier, &during, usage));
         }
-        let rings = self.0.entry(series.to_owned()).or_insert_with(|| [HOUR, DAY].map(Ring::new));
-        for (ring, tier) in rings.iter_mut().zip([HOUR, DAY]) {
-            for index in during.start() / tier.step..=during.end() / tier.step {
-                let seconds = ((index + 1) * tier.step).min(*during.end()) - (index * tier.step).max(*during.start());
-                ring.add(index, usage, seconds.max(1) as f64);
-            }
+        if make_room(&mut self.months, series, MAX_MONTHS, |month| month.newest + 1, during.start() / MONTH.step) {
+            self.months.entry(series.to_owned()).or_insert_with(|| Ring::new(MONTH)).record(MONTH, &during, usage);
         }
     }
 
-    /// Drops the series that ended more than a day ago.
+    /// Drops the rings whose points are all too old.
     pub fn expire(&mut self, now: u64) {
-        self.0.retain(|_, [_, day]| day.newest + DAY.points > now / DAY.step);
+        self.recent.retain(|_, [_, day]| day.newest + DAY.points > now / DAY.step);
+        self.months.retain(|_, month| month.newest + MONTH.points > now / MONTH.step);
     }
 
-    /// Returns the sum of the series `name` and all series `name.*`, for the last day or hour.
-    pub fn chart(&self, name: &str, whole_day: bool, now: u64) -> Chart {
-        let Tier { step, points } = if whole_day { DAY } else { HOUR };
+    /// Returns the sum of the series `name` and all series `name.*`.
+    pub fn chart(&self, name: &str, span: Span, now: u64) -> Chart {
         let fits = |own: &str| own.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-        let rings: Vec<&Ring> =
-            self.0.iter().filter(|(own, _)| fits(own)).map(|(_, it)| &it[usize::from(whole_day)]).collect();
+        let recent = self.recent.iter().filter(|(own, _)| fits(own));
+        let (Tier { step, points }, rings): (Tier, Vec<&Ring>) = match span {
+            Span::Hour => (HOUR, recent.map(|(_, [hour, _])| hour).collect()),
+            Span::Day => (DAY, recent.map(|(_, [_, day])| day).collect()),
+            Span::Month => (MONTH, self.months.iter().filter(|(own, _)| fits(own)).map(|(_, month)| month).collect()),
+        };
         let first = (now / step).saturating_sub(points - 1);
         let sum = |index| rings.iter().filter_map(|ring| ring.get(index)).reduce(|a, b| a.zip(b, |a, b| a + b));
         Chart { start: first * step, step, points: (first..=now / step).map(sum).collect() }
     }
 
+    /// Returns two values of MessagePack in a row. Release 0.2.0 writes and reads only the first.
     pub fn to_bytes(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).unwrap_or_default()
+        let mut bytes = rmp_serde::to_vec(&self.recent).unwrap_or_default();
+        bytes.extend(rmp_serde::to_vec(&self.months).unwrap_or_default());
+        bytes
     }
 
     /// Fills the gaps from the bytes of another history. Returns `None` if they are damaged.
-    pub fn merge(&mut self, bytes: &[u8]) -> Option<()> {
+    pub fn merge(&mut self, mut bytes: &[u8]) -> Option<()> {
         let fits = |ring: &Ring, tier: Tier| ring.len() == tier.points && ring.newest < u32::MAX.into();
-        for (name, rings) in rmp_serde::from_slice::<Self>(bytes).ok()?.0 {
+        for (name, rings) in rmp_serde::from_read::<_, BTreeMap<String, [Ring; 2]>>(&mut bytes).ok()? {
             if !fits(&rings[0], HOUR) || !fits(&rings[1], DAY) {
                 return None;
-            } else if let Some(own) = self.0.get_mut(&name) {
+            } else if let Some(own) = self.recent.get_mut(&name) {
                 own.iter_mut().zip(rings).for_each(|(own, other)| own.merge(other));
-            } else if self.0.len() < MAX_SERIES {
-                self.0.insert(name, rings);
+            } else if self.recent.len() < MAX_SERIES {
+                self.recent.insert(name, rings);
+            }
+        }
+        if bytes.is_empty() {
+            return Some(());
+        }
+        for (name, month) in rmp_serde::from_slice::<BTreeMap<String, Ring>>(bytes).ok()? {
+            if !fits(&month, MONTH) {
+                return None;
+            } else if let Some(own) = self.months.get_mut(&name) {
+                own.merge(month);
+            } else if self.months.len() < MAX_MONTHS {
+                self.months.insert(name, month);
             }
         }
         Some(())
     }
+}
+
+/// Returns whether there is room for the series. `end` gives the index after which a series counts as ended.
+fn make_room<T>(all: &mut BTreeMap<String, T>, series: &str, limit: usize, end: fn(&T) -> u64, present: u64) -> bool {
+    if all.len() < limit || all.contains_key(series) {
+        return true;
+    }
+    let first = all.iter().filter(|(_, rings)| end(rings) < present).min_by_key(|(_, rings)| end(rings));
+    first.map(|(name, _)| name.clone()).and_then(|name| all.remove(&name)).is_some()
 }
 
 /// The last points of a series. The index of a point is its time divided by the step.
@@ -127,6 +164,13 @@ impl Ring {
         self.bytes[at..at + POINT_BYTES].copy_from_slice(codes.as_ref().map_or(&GAP, |it| it.as_flattened()));
     }
 
+    fn record(&mut self, tier: Tier, during: &RangeInclusive<u64>, usage: Usage) {
+        for index in during.start() / tier.step..=during.end() / tier.step {
+            let seconds = ((index + 1) * tier.step).min(*during.end()) - (index * tier.step).max(*during.start());
+            self.add(index, usage, seconds.max(1) as f64);
+        }
+    }
+
     fn add(&mut self, index: u64, usage: Usage, seconds: f64) {
         if index != self.newest {
             // The clock may also have been set back.
@@ -163,7 +207,7 @@ mod tests {
 
     /// The day before a minute, as runs of equal points: their number, and the cores in use.
     fn day(history: &History, name: &str, minute: u64) -> String {
-        let points = history.chart(name, true, START + minute * 60 - 1).points;
+        let points = history.chart(name, Span::Day, START + minute * 60 - 1).points;
         let points = Vec::from_iter(points.iter().map(|it| it.map_or("-".into(), |it| format!("{:.1}", it.cpu))));
         Vec::from_iter(points.chunk_by(|a, b| a == b).map(|run| format!("{}x{}", run.len(), run[0]))).join(" ")
     }
@@ -177,10 +221,10 @@ mod tests {
         run(&mut history, "web.10", 2025..2030, 0.5);
         assert_eq!(day(&history, "web.1", 2030), "282x1.0 1x1.8 1x2.0 2x- 2x1.0");
         assert!(day(&history, "web", 2030).ends_with("2x- 1x1.0 1x1.5"));
-        let memory = history.chart("web.1", false, START + 2029 * 60).points[119].unwrap().memory;
+        let memory = history.chart("web.1", Span::Hour, START + 2029 * 60).points[119].unwrap().memory;
         assert!((memory / 3e9 - 1.0).abs() < 0.0004, "{memory}");
         history.expire(START + (2030 + 1440) * 60);
-        assert!(history.0.is_empty());
+        assert!(history.recent.is_empty());
     }
 
     #[test]
@@ -207,7 +251,7 @@ mod tests {
         (0..MAX_SERIES).for_each(|it| run(&mut history, &it.to_string(), 0..1, 1.0));
         run(&mut history, "early", 0..1, 1.0);
         run(&mut history, "late", 10..11, 1.0);
-        assert!(!history.0.contains_key("early") && history.0.contains_key("late"));
-        assert_eq!(history.0.len(), MAX_SERIES);
+        assert!(!history.recent.contains_key("early") && history.recent.contains_key("late"));
+        assert_eq!(history.recent.len(), MAX_SERIES);
     }
 }

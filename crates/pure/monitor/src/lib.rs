@@ -1,4 +1,4 @@
-//! Decides what operators see of a swarm: its overview, its stacks, volumes and backups, a day of usage, and alerts.
+//! Decides what operators see of a swarm: its overview, its stacks, volumes and backups, usage, alerts and timeline.
 //! Must not know how samples are taken or how alerts are sent.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
@@ -25,7 +25,12 @@ pub mod search;
 pub mod sentences;
 mod services;
 pub mod stacks;
+pub mod timeline;
+mod traffic;
+mod verdict;
 pub mod volumes;
 
-pub use history::{Chart, History};
+pub use history::{Chart, History, Span};
 pub use metrics::{Metrics, series_of};
+
+pub use traffic::RouteTraffic;

@@ -18,6 +18,7 @@ const MAX_AGE: u64 = 100;
 #[derive(Default)]
 pub struct Metrics {
     pub history: History,
+    pub traffic: crate::traffic::RouteTraffic,
     nodes: BTreeMap<NodeId, Latest>,
 }
 
@@ -61,6 +62,7 @@ impl Metrics {
             sums.retain(|series, _| !is_large(view) || series == node_id.as_str());
             sums.iter().for_each(|(series, sum)| self.history.record(series, last.at..=now, *sum));
         }
+        self.traffic.add(node_id, &sample.routers, now);
         let paths = path_rows(view, sample);
         self.nodes.insert(
             node_id.clone(),
@@ -75,7 +77,12 @@ impl Metrics {
         );
     }
 
-    pub fn expire(&mut self, now: u64) {
+    /// Call it when all nodes of a round have answered.
+    pub fn end_round(&mut self, view: &View, now: u64) {
+        // In a large swarm the nodes take turns, so no round has all requests.
+        if !is_large(view) {
+            self.traffic.end_round(view, &mut self.history, now);
+        }
         self.nodes.retain(|_, last| now.abs_diff(last.at) < last.expires_at - last.at);
         self.history.expire(now);
     }
@@ -135,7 +142,7 @@ mod tests {
                 metrics.rates_of(&node, node.as_str()).unwrap().cpu
             });
         assert_eq!(rates, [0.0, 1.5, 0.0, 0.1]);
-        metrics.expire(200);
+        metrics.end_round(&View::default(), 200);
         assert_eq!(metrics.rates_of(&node, node.as_str()), None);
     }
 }

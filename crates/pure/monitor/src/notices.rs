@@ -3,6 +3,7 @@
 //! Every manager keeps the alerts up to date, and the leader sends them. The caller runs [`Notifier::step`], sends each
 //! [`Notice`] and reports it to [`Notifier::sent`], and then writes the change of [`Notifier::to_store`].
 
+mod outages;
 #[cfg(test)]
 mod tests;
 
@@ -12,13 +13,12 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::settings::{ALERTS_DELAY, ALERTS_NTFY, ALERTS_SMTP, ALERTS_WEBHOOK, Setting, Settings};
+use skep_model::settings::{ALERT_CHANNELS, ALERTS_DELAY, Settings};
 use skep_store::{Change, View};
 
+use self::outages::Outages;
 use crate::alerts::{Alerts, NO_LEADER};
 
-/// The settings that each switch on one channel.
-const ALERT_CHANNELS: [&Setting; 3] = [ALERTS_WEBHOOK, ALERTS_NTFY, ALERTS_SMTP];
 /// Longest time between two steps.
 pub const MAX_REST: Duration = Duration::from_secs(60);
 /// Debounce time: changes of the state within it are handled together.
@@ -76,6 +76,7 @@ pub struct Notifier {
     owed: Owed,
     has_unsent: bool,
     was_passive: bool,
+    outages: Outages,
 }
 
 impl Notifier {
@@ -83,7 +84,10 @@ impl Notifier {
     pub fn step(&mut self, view: &View, present: &Problems, leads: bool, now: Timestamp) -> Vec<Notice> {
         let settings = view.settings();
         let stored = view.only::<SentAlerts>();
-        let alerts = self.alerts.get_or_insert_with(|| Alerts::resume(&stored));
+        let alerts = self.alerts.get_or_insert_with(|| {
+            self.outages = Outages::resume(&stored);
+            Alerts::resume(&stored)
+        });
         self.next_change = alerts.update(present, settings.duration(ALERTS_DELAY), now);
         // The alerts of a rehearsal must not be sent after it.
         if std::mem::replace(&mut self.was_passive, view.is_passive()) && !view.is_passive() {
@@ -93,7 +97,11 @@ impl Notifier {
         if view.is_passive() {
             return Vec::new();
         }
-        let (of_manager, of_swarm) = alerts.firing().clone().into_iter().partition(|(key, _)| key == NO_LEADER);
+        let mut audible = alerts.firing().clone();
+        audible.retain(|key, _| self.outages.is_told(key) || crate::alerts::silenced_until(view, key, now).is_none());
+        let held_until = self.outages.update(&audible, alerts.is_one_starting(), settings.duration(ALERTS_DELAY), now);
+        self.next_change = self.next_change.into_iter().chain(held_until).min();
+        let (of_manager, of_swarm) = self.outages.told().into_iter().partition(|(key, _)| key == NO_LEADER);
 
         // The replicated state counts unless this leader has yet to write it.
         let is_unchanged = std::mem::replace(&mut self.last_stored, stored.clone()) == stored;
@@ -122,7 +130,7 @@ impl Notifier {
             return;
         }
         self.owed.remove(&(notice.channel, notice.scope));
-        self.has_unsent |= !except(&notice.started, &self.firing()).is_empty();
+        self.has_unsent |= !except(&notice.started, &self.outages.told()).is_empty();
         let sent = match (notice.scope, &mut self.sent_by_swarm) {
             (Scope::Manager, _) => &mut self.sent_by_manager,
             (Scope::Swarm, Some(sent)) => sent,
@@ -154,6 +162,11 @@ impl Notifier {
             (failure_of(channel), text)
         });
         problems.collect()
+    }
+
+    /// Returns the alerts with which the next step begins. Before the first, they are those that were sent.
+    pub fn firing_at_start(&self, view: &View) -> Problems {
+        if self.alerts.is_some() { self.firing() } else { Alerts::resume(&view.only()).firing().clone() }
     }
 
     pub fn firing(&self) -> Problems {

@@ -12,8 +12,8 @@ use skep_store::View;
 use crate::health;
 use crate::metrics::Metrics;
 
-use crate::services::{image, is_down, node_of, service_rows, word};
-pub use crate::services::{mode_word, shown_status};
+use crate::services::{image, is_down, node_of, word};
+pub use crate::services::{mode_word, service_rows, shown_status};
 
 /// Most tasks in an overview with a focus.
 const MAX_FOCUSED_TASKS: usize = 5000;
@@ -62,6 +62,7 @@ pub fn listing(view: &View, leader: Option<&NodeId>, metrics: &Metrics, listed: 
         unlisted_running: unlisted.iter().filter(|task| runs(view, task)).count(),
         tasks: tasks.iter().map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.to_owned(), Some(usage))).collect(),
+        traffic: metrics.traffic.rows(view),
         volumes: crate::volumes::rows(view, now).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
         backup_target: [("target", TargetSlot::First), ("second", TargetSlot::Second)]
             .into_iter()

@@ -120,7 +120,7 @@ mod tests {
             let mut sample = skep_model::usage::Sample { uptime: now.as_secs_f64(), ..Default::default() };
             sample.host.cpu = sample.uptime;
             questions.iter().for_each(|question| metrics.add(view, &question.node_id, &sample, now.as_secs()));
-            metrics.expire(now.as_secs());
+            metrics.end_round(view, now.as_secs());
         }
         assert!(view.nodes().all(|node| metrics.rates_of(&node.id, node.id.as_str()).unwrap().cpu > 0.99));
     }

@@ -8,8 +8,7 @@ use skep_control::census::{Census, has_ended_with_host};
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
-use skep_model::overview::{Health, ServiceRow};
-use skep_model::pod_status::Failures;
+use skep_model::overview::{Health, ServiceRow, Tone};
 use skep_model::service::{Mode, PortConfig, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
@@ -41,7 +40,7 @@ pub(crate) fn word(variant: impl std::fmt::Debug) -> String {
     format!("{variant:?}").to_lowercase()
 }
 
-pub(crate) fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> {
+pub fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> {
     let deploys = BTreeMap::from_iter(view.all::<Stack>().map(|stack| (stack.name, Deploy::of(view, &stack, now))));
     let rows = view.services().map(|service| {
         let deploy = deploys.get(stack_of(service));
@@ -94,8 +93,13 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let is_scheduled = view.is_scheduled(spec);
     // A failed run is a problem of the schedule, and has an alert of its own.
     let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
-    let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
-    let is_incomplete = failing || (!spec.mode.is_job() && counts.missing > 0);
+    let visited = crate::verdict::of(view, service, counts, deploy.is_some_and(|deploy| !deploy.steps.is_empty()), now);
+    let is_short = !spec.mode.is_job() && counts.missing > 0;
+    let lacks_data = (failing || is_short) && {
+        let waiting = slots_without_data(view, service);
+        !waiting.is_empty() && !is_failing(view, service, &counts, &waiting, now)
+    };
+    let is_incomplete = failing || is_short || visited.is_some();
     let owner = spec.workload.as_ref().map(|workload| &workload.object);
     let row = ServiceRow {
         name: spec.name.clone(),
@@ -112,25 +116,32 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         lacks_data,
         automation: skep_control::automation::describe(view, service),
     };
-    ServiceRow { health: health::of_service(view, service, &row, counts, deploy), ..row }
+    let of_tasks = health::of_service(view, service, &row, counts, deploy);
+    let cause = row.finding.as_ref().map_or("", |finding| &finding.says);
+    let of_visitors = visited.map(|(state, tone)| health::health(state, tone, cause));
+    // The last of equally bad states wins.
+    let states = [crate::verdict::of_certificates(view, service), of_visitors, Some(of_tasks)];
+    let health = states.into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default();
+    ServiceRow { health, failing: failing || visited.is_some_and(|(_, tone)| tone == Tone::Bad), ..row }
 }
 
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.
 fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Finding> {
-    skep_control::explain_tasks(view, service, now).findings.into_iter().next().or_else(|| {
+    let mut explained = skep_control::explain_tasks(view, service, now);
+    explained.cause().map(|position| explained.findings.swap_remove(position)).or_else(|| {
         let (_, error, task) = last_failure(view, service)?;
         let has_exited = task.status.state == TaskState::Complete;
-        let error = if has_exited { "it exited with code 0, but is meant to keep running" } else { error };
+        let error = if has_exited { "it exited with code 0, but is meant to keep running" } else { &error };
         let says = format!("{} failed recently: {error}.", view.task_name(task));
         Some(Finding { about: Topic::Failing, says, advice: String::new() })
     })
 }
 
 /// Returns the time, the error and the task of the newest failure.
-pub(crate) fn last_failure<'a>(view: &'a View, service: &'a Service) -> Option<(Timestamp, &'a String, &'a Task)> {
-    let ended = failed_tasks(view, service).map(|task| (task.status.at, &task.status.error, task));
+fn last_failure<'a>(view: &'a View, service: &'a Service) -> Option<(Timestamp, String, &'a Task)> {
+    let ended = failed_tasks(view, service).map(|task| (task.status.at, task.status.cause(), task));
     let in_place = current_tasks(view, service)
-        .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, &failures.last, task)));
+        .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, failures.last.clone(), task)));
     ended.chain(in_place).max_by_key(|(at, ..)| *at)
 }
 
@@ -170,10 +181,15 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
         Mode::Global | Mode::GlobalJob => live < counts.desired || live + counts.completed + counts.exited == 0,
     };
     let has_given_up = is_short && failed().next().is_some();
-    let keeps_restarting = |failures: &Failures| failures.count >= 2 && now.since(failures.last_at) < RECENT;
+    let is_recent = |task: &Task, at: Timestamp| {
+        now.since(at) < RECENT && !skep_control::stacks::is_forgiven(view, service, task, at)
+    };
+    let keeps_restarting = |task: &Task| {
+        task.failures_in_place().is_some_and(|failures| failures.count >= 2 && is_recent(task, failures.last_at))
+    };
     has_given_up
-        || tasks().any(|task| task.is_live() && task.failures_in_place().is_some_and(keeps_restarting))
-        || failed().filter(|it| now.since(it.status.at) < RECENT && !has_ended_with_host(view, it)).count() >= 2
+        || tasks().any(|task| task.is_live() && keeps_restarting(task))
+        || failed().filter(|it| is_recent(it, it.status.at) && !has_ended_with_host(view, it)).count() >= 2
         || tasks().any(|it| it.is_live() && !it.status.error.is_empty() && !awaits_move(view, service, it))
         || tasks().any(|task| task.slot.is_some() && is_away(view, task))
         || service

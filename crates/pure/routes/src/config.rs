@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::middleware::Middleware;
 use crate::rule::{Rule, Subject};
-use crate::service::Service;
+use crate::service::{Server, Service, ServiceKind};
 use crate::settings::{Listen, Settings};
 
 #[derive(Default)]
@@ -87,7 +87,44 @@ impl EntryPoint {
     }
 }
 
+impl Router {
+    /// Returns the path that a task gets if a visitor asks for this one.
+    pub fn rewritten(&self, path: &str) -> Option<String> {
+        let (mut head, ()) = http::Request::get(path).body(()).ok()?.into_parts();
+        for middleware in &self.middlewares {
+            if let Middleware::Rewrite(rewrite) = &**middleware {
+                rewrite.apply(&mut head)?;
+            }
+        }
+        Some(head.uri.path().to_owned())
+    }
+
+    /// Whether the proxy itself answers a request for this page with a redirect.
+    pub fn redirects(&self, host: &str, path: &str) -> bool {
+        let Ok(request) = http::Request::get(path).header(http::header::HOST, host).body(()) else { return false };
+        let (head, ()) = request.into_parts();
+        self.middlewares.iter().any(|middleware| matches!(&**middleware, Middleware::Redirect(redirect) if redirect.apply(&head, self.traffic == Traffic::Https).is_some()))
+    }
+}
+
 impl Config {
+    /// Returns the servers that answer a router's requests. Mirrors are left out.
+    pub fn servers_of(&self, router: &Router) -> Vec<&Server> {
+        let mut pending = Vec::from_iter(router.service);
+        let mut seen = BTreeSet::new();
+        let mut servers = Vec::new();
+        while let Some(position) = pending.pop() {
+            let Some(target) = self.services.get(position).filter(|_| seen.insert(position)) else { continue };
+            match &target.kind {
+                ServiceKind::Balancer(balancer) => servers.extend(&balancer.servers),
+                ServiceKind::Weighted(shares, _) => pending.extend(shares.iter().map(|(position, _)| *position)),
+                ServiceKind::Mirrored { main, .. } => pending.push(*main),
+                ServiceKind::Noop => {}
+            }
+        }
+        servers
+    }
+
     /// Returns the position of the matching router with the highest priority.
     pub fn route(&self, entry: &EntryPoint, traffic: Traffic, subject: &Subject<'_>) -> Option<usize> {
         self.find(entry, traffic, subject.host, |router| router.rule.matches(subject))

@@ -9,6 +9,7 @@
 
 pub mod access_log;
 pub mod certificates;
+pub mod claims;
 pub mod config;
 pub mod containers;
 pub mod header;

@@ -28,6 +28,11 @@ pub struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
+    /// A request without headers, from an address that no rule names.
+    pub fn of_page(host: &'a str, path: &'a str) -> Self {
+        Self { path, ..Self::new(host, std::net::Ipv4Addr::UNSPECIFIED.into()) }
+    }
+
     pub fn new(host: &'a str, client: IpAddr) -> Self {
         Self { host, path: "", client, request: None, caller: "", alpn: &[] }
     }
@@ -163,6 +168,24 @@ impl Rule {
             Matcher::Host(Pattern::Exact(name) | Pattern::Wildcard(name)) => Some(name),
             _ => None,
         })
+    }
+
+    /// Returns each host with the shortest path at which the rule matches an ordinary request of any client.
+    pub fn front_pages(&self) -> Vec<(&str, &str)> {
+        let mut paths = vec!["/"];
+        for matcher in self.0.calls() {
+            if let Matcher::Path(Pattern::Prefix(path) | Pattern::Segments(path)) = matcher
+                && !path.is_empty()
+            {
+                paths.push(path);
+            }
+        }
+        paths.sort_by_key(|path| path.len());
+        let pages = self.hosts().filter_map(|host| {
+            let path = paths.iter().find(|path| self.matches(&Subject::of_page(host, path)))?;
+            Some((host.as_str(), *path))
+        });
+        pages.collect()
     }
 
     /// Whether the rule matches only requests whose host equals one of [`Self::hosts`].

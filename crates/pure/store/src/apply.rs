@@ -220,6 +220,7 @@ impl Entry {
             Change::SetTaskDesired { task_id, desired_state } => {
                 self.with_task(task_id, |t| t.desired_state = t.desired_state.max(*desired_state))
             }
+            Change::EndProbation { task_id } => self.with_task(task_id, |task| task.is_on_probation = false),
             Change::SetTaskGrace { task_id, grace } => self.with_task(task_id, |task| {
                 let is_first = task.is_wanted() && task.deletion_grace.is_none();
                 if is_first || *grace < task.stop_grace_period() {

@@ -140,6 +140,8 @@ pub struct NewTask {
     /// The run that it belongs to, where runs can overlap. `None` means the latest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_probation: bool,
 }
 
 /// A change to the state. Applying one twice is refused or changes nothing.
@@ -261,6 +263,10 @@ pub enum Change {
     SetTaskGrace {
         task_id: TaskId,
         grace: Duration,
+    },
+    /// Lets a task get connections, and count as ready.
+    EndProbation {
+        task_id: TaskId,
     },
     /// Reports from agents. Each can only raise its task's state. Unknown tasks are skipped.
     SetTaskStatus(Vec<TaskReport>),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use skep_model::Meta;
 use skep_model::resource::{Kind, ONLY, Resource, ResourceKey, Stored};
 use skep_model::settings::Settings;
+use skep_model::verdict::SiteVerdict;
 
 use crate::change::Change;
 use crate::view::View;
@@ -32,6 +33,10 @@ impl View {
     /// Returns the spec of a kind that has one resource per swarm, or its default.
     pub fn only<K: Kind + Default>(&self) -> K {
         self.get::<K>(ONLY).map(|stored| stored.spec.clone()).unwrap_or_default()
+    }
+
+    pub fn verdict(&self, service: &skep_model::ServiceId) -> Option<&SiteVerdict> {
+        self.get::<SiteVerdict>(service.as_str()).map(|stored| stored.spec)
     }
 
     pub fn settings(&self) -> Settings {

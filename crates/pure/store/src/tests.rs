@@ -57,6 +57,7 @@ fn allocation(id: &str, subnet: &str, vni: u32) -> Change {
 
 fn new_task(id: &str, service: &str, spec_version: u64) -> NewTask {
     NewTask {
+        is_on_probation: false,
         id: id.parse().unwrap(),
         service_id: service.parse().unwrap(),
         spec_version,

@@ -24,14 +24,17 @@ pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, is_migrati
     let (node, wish) = (service.node, &mut service.wish);
     wish.spec.mode = mode(input, node, is_migration)?;
     let mut restart = restart(input, node)?;
-    if is_migration {
-        let written = node.find(&["deploy", "restart_policy"]).or(given(node, "restart"));
-        if let Some(written) = written.filter(|_| restart.condition != RestartCondition::None) {
-            let reason = "another service waits for it to complete, so it runs once and is not restarted";
-            input.warn(written, format!("the restart policy of {} has no effect: {reason}", service.key));
+    let written = node.find(&["deploy", "restart_policy"]).or(given(node, "restart"));
+    match written {
+        None if is_migration => restart = never_restarted(),
+        Some(written) if is_migration && restart.condition == RestartCondition::Any => {
+            let reason = "another service waits for it to complete";
+            input.warn(written, format!("{} is restarted only after a failure: {reason}", service.key));
+            restart.condition = RestartCondition::OnFailure;
         }
-        restart = never_restarted();
+        Some(_) | None => {}
     }
+    wish.has_no_restart = written.is_none() && !wish.spec.mode.is_job();
     wish.spec.task.restart = Some(restart);
     for (key, dependency) in node.map("depends_on") {
         // An optional dependency may be in an inactive profile. Compose waits for no service without replicas.

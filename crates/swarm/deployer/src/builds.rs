@@ -16,6 +16,7 @@ use skep_model::stack::git::DeployOptions;
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
+use skep_node::happenings::BuildLog;
 use skep_translate::{Build, Upload};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,6 +46,7 @@ pub(crate) async fn run(
     commit: &Arc<Commit>,
     build: &Build,
     options: &DeployOptions,
+    log: Option<BuildLog>,
 ) -> Result<Built, NodeError> {
     let text = |reason: String| format!("{}: cannot build {}: {reason}", build.at, build.service);
     let failed = |reason: String| NodeError::BadRequest(text(reason));
@@ -59,7 +61,7 @@ pub(crate) async fn run(
         secrets: build.secrets_header(),
         context: archive(commit.clone(), parts),
     };
-    let built = tokio::time::timeout(TIMEOUT, follow(builder, request)).await;
+    let built = tokio::time::timeout(TIMEOUT, follow(builder, request, log)).await;
     let id = match built {
         Ok(Ok(id)) => id,
         Ok(Err(Failure::Final(reason))) => return Err(failed(reason)),
@@ -83,10 +85,11 @@ enum Failure {
 }
 
 /// Returns the id of the image.
-async fn follow(builder: &Builder, request: ClassicRequest) -> Result<String, Failure> {
+async fn follow(builder: &Builder, request: ClassicRequest, mut log: Option<BuildLog>) -> Result<String, Failure> {
     let mut messages = builder.build(request).await.map_err(|error| Failure::Final(error.to_string()))?;
     let (mut id, mut output) = (None, Vec::new());
     while let Some(message) = messages.next().await {
+        log.iter_mut().for_each(|log| log.add(&message));
         if let Some(error) = message["error"].as_str() {
             let output = String::from_utf8_lossy(&output);
             let lines = Vec::from_iter(output.lines().map(|line| format!("\n  | {}", plain(line))));

@@ -212,7 +212,15 @@ impl Deployer {
         let (mut bundle, translation) = collected.map_err(refused)?;
         let mut warnings = Vec::new();
         for build in translation.builds.iter().filter(|_| purpose == Purpose::Deploy) {
-            let built = builds::run(&host.builder(author), &author.caller.role, &commit, build, &wish.options).await?;
+            let built = builds::run(
+                &host.builder(author),
+                &author.caller.role,
+                &commit,
+                build,
+                &wish.options,
+                self.node.happenings().build_of(&build.image),
+            )
+            .await?;
             bundle.images.insert(build.service.clone(), built.id);
             warnings.extend(built.warning);
         }

@@ -16,6 +16,7 @@ use skep_access::AuditLine;
 use skep_model::NodeId;
 
 use crate::clock::now;
+use crate::happenings::{Happening, Happenings};
 
 const MAX_BYTES: u64 = 8 << 20;
 const OLD_FILES: u32 = 4;
@@ -51,6 +52,7 @@ fn cut(name: &str) -> String {
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     path: PathBuf,
+    timeline: Happenings,
 }
 
 #[derive(Serialize)]
@@ -67,8 +69,8 @@ struct Line<'a> {
 }
 
 impl AuditLog {
-    pub(crate) fn new(data_root: &Path) -> Self {
-        Self { path: data_root.join("audit.log") }
+    pub(crate) fn new(data_root: &Path, timeline: Happenings) -> Self {
+        Self { timeline, path: data_root.join("audit.log") }
     }
 
     /// Records the lines of a batch that has taken effect at `index`.
@@ -117,6 +119,13 @@ impl AuditLog {
 
     fn write(&self, line: &Line<'_>) {
         tracing::info!(target: "audit", who = line.who, what = line.what, id = line.id, name = line.name, index = line.index);
+        let name = if line.name.is_empty() { line.id } else { line.name }.to_owned();
+        self.timeline.send(Happening::Audited {
+            at: now(),
+            who: line.who.to_owned(),
+            what: line.what.to_owned(),
+            name,
+        });
         static WRITING: Mutex<()> = Mutex::new(());
         let _alone = skep_os::locked(&WRITING);
         let path = &self.path;

@@ -13,6 +13,8 @@ use skep_model::automation::AutomationRecord;
 use skep_store::{Action, Object, ObjectKind};
 use tokio::sync::{broadcast, watch};
 
+use crate::happenings::{DockerEvent, Happening, Happenings};
+
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
 
@@ -109,6 +111,10 @@ pub struct SwarmEvent {
 }
 
 impl SwarmEvent {
+    fn for_timeline(&self) -> DockerEvent {
+        DockerEvent { kind: self.kind.as_str(), action: self.action.as_str(), attributes: self.attributes.clone() }
+    }
+
     /// Returns the event of new decisions of automation. Those of one log entry share an event.
     fn of_decisions(event: &skep_store::Event, cursor: EventCursor) -> Option<Self> {
         let Object::Resource(old, new) = &event.object else { return None };
@@ -158,6 +164,7 @@ pub(crate) struct EventLog {
     sender: broadcast::Sender<Option<SwarmEvent>>,
     /// Also signals the changes that make no event.
     pub(crate) changed: watch::Sender<()>,
+    pub(crate) happenings: Happenings,
 }
 
 #[derive(Default)]
@@ -170,7 +177,12 @@ struct Kept {
 
 impl EventLog {
     pub(crate) fn new() -> Self {
-        Self { kept: Mutex::default(), sender: broadcast::channel(KEPT).0, changed: watch::Sender::new(()) }
+        Self {
+            kept: Mutex::default(),
+            sender: broadcast::channel(KEPT).0,
+            changed: watch::Sender::new(()),
+            happenings: Happenings::new(),
+        }
     }
 
     /// Restarts the history after `index`; earlier events are unknown.
@@ -187,7 +199,9 @@ impl EventLog {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         for (nth, event) in (0..).zip(events) {
             let cursor = EventCursor { index, nth };
-            let Some(event) = SwarmEvent::from_store(event, cursor) else { continue };
+            let public = SwarmEvent::from_store(event, cursor);
+            self.happenings.changed(event, nth, public.as_ref().map(SwarmEvent::for_timeline));
+            let Some(event) = public else { continue };
             kept.last = cursor;
             self.put(&mut kept, event);
         }
@@ -198,6 +212,7 @@ impl EventLog {
         self.changed.send_replace(());
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         event.cursor = kept.last;
+        self.happenings.send(Happening::Seen { at: event.at, event: event.for_timeline() });
         self.put(&mut kept, event);
     }
 

@@ -33,6 +33,7 @@ mod proxy;
 mod address;
 pub mod audit;
 mod backup;
+pub mod happenings;
 mod state;
 mod trusted_ca;
 

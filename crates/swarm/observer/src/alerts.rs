@@ -1,15 +1,18 @@
 //! Sends the messages that [`skep_monitor::notices`] decides on.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use skep_model::alerts::Problems;
 use skep_model::error::sentence;
-use skep_model::settings::Settings;
+use skep_model::timeline::TimelineEntry;
 use skep_monitor::alerts::{failing_loops, problems};
 use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
 use skep_monitor::overview::Listed;
-use skep_node::NodeError;
+use skep_node::{Node, NodeError};
 use skep_os::clock::now;
+use skep_store::View;
 use skep_telemetry::notify::{Channel, Message};
 use tokio::time::sleep;
 
@@ -45,18 +48,27 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     let handle = node.loops().handle(LOOP);
     let view = node.view()?;
     let settings = view.settings();
-    let mut present = problems(&observer.overview(Listed::Nothing)?, &node.certificates_in_use(), &settings, now());
+    let overview = observer.overview(Listed::Nothing)?;
+    // A start that takes too long changes a service's state without any event.
+    let is_any_starting =
+        skep_model::overview::each(&overview.services).any(|(_, row)| row.finding.is_some() && !row.failing);
+    let mut present = problems(&overview, &node.certificates_in_use(), &settings, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     present.extend(notifier.failing_channels());
     present.extend(skep_monitor::alerts::gaps_in_backups(&view));
-    let leads = node.managers().leader == node.info().node_id;
+    let leads = observer.leads();
+    let before = notifier.firing_at_start(&view);
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();
     observer.alerts.send_if_modified(|shown| std::mem::replace(shown, firing.clone()) != firing);
-    for notice in notices {
-        let has_arrived = send(&settings, &notice).await;
-        notifier.sent(&notice, has_arrived, now());
+    let mut entries = skep_monitor::timeline::entries::of_alerts(&view, now(), &before, &firing);
+    entries.retain(|entry| leads || entry.id == skep_monitor::alerts::NO_LEADER);
+    // The error is logged, and a full disk must not stop the alert about it.
+    let _ = observer.record(entries).await;
+    let arrivals = futures_util::future::join_all(notices.iter().map(|notice| send(node, &view, notice))).await;
+    for (notice, has_arrived) in notices.iter().zip(arrivals) {
+        notifier.sent(notice, has_arrived, now());
     }
     if let Some(change) = notifier.to_store(&node.view()?)
         && let Err(error) = handle.in_term(node.write_status(change)).await
@@ -65,14 +77,59 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     } else {
         handle.succeeded();
     }
-    Ok(notifier.rest(&node.view()?, now()))
+    Ok(notifier.rest(&node.view()?, now()).min(if is_any_starting { debounce(&view) * 5 } else { MAX_REST }))
 }
 
-async fn send(settings: &Settings, notice: &Notice) -> bool {
+/// Returns for each alert its page in the dashboard, or a command while that is off.
+async fn links(node: &Node, view: &View, alerts: &Problems) -> BTreeMap<String, String> {
+    let dashboard = node.dashboard_url().await.ok();
+    let links = alerts.keys().map(|key| {
+        let (page, command) = skep_monitor::alerts::cause_of(view, key);
+        (key.clone(), dashboard.as_ref().map_or(command, |url| format!("{}/{page}", url.trim_end_matches('/'))))
+    });
+    links.collect()
+}
+
+/// Tells the channels of a deploy, if the settings ask for that. Unlike an alert, it is given up after a minute.
+pub(crate) async fn announce(node: Node, deploy: TimelineEntry) {
+    const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(50)];
+    let Ok(view) = node.view() else { return };
+    let (settings, key) = (view.settings(), format!("deploy/{}", deploy.subject));
+    if !settings.is_on(skep_model::settings::ALERTS_DEPLOYS)
+        || view.is_passive()
+        || skep_monitor::alerts::silenced_until(&view, &key, now()).is_some()
+    {
+        return;
+    }
+    let news = Problems::from([(key, deploy.text)]);
+    let message =
+        Message { sender: skep_node::hostname(), links: links(&node, &view, &news).await, news, ..Message::default() };
+    let mut channels = Channel::configured(&settings);
+    for pause in PAUSES {
+        sleep(pause).await;
+        for channel in std::mem::take(&mut channels) {
+            if let Err(error) = channel.send(&settings, &message).await {
+                tracing::warn!(channel = channel.setting().key, error = sentence(&error), "cannot announce a deploy");
+                channels.push(channel);
+            }
+        }
+        if channels.is_empty() {
+            return;
+        }
+    }
+}
+
+async fn send(node: &Node, view: &View, notice: &Notice) -> bool {
+    let settings = &view.settings();
     let mut channels = Channel::configured(settings).into_iter();
     let Some(channel) = channels.find(|channel| channel.setting().key == notice.channel) else { return false };
-    let message =
-        Message { sender: skep_node::hostname(), firing: notice.started.clone(), resolved: notice.resolved.clone() };
+    let message = Message {
+        sender: skep_node::hostname(),
+        firing: notice.started.clone(),
+        resolved: notice.resolved.clone(),
+        links: links(node, view, &notice.started).await,
+        news: Problems::new(),
+    };
     let sent = channel.send(settings, &message).await;
     sent.inspect_err(|error| tracing::warn!(notice.channel, error = sentence(error), "cannot send an alert")).is_ok()
 }

@@ -1,5 +1,5 @@
-//! The loops with which every manager watches the swarm: they take samples of usage and send alerts. On the leader
-//! they also keep the output of scheduled runs, and start scheduled commands.
+//! The loops with which every manager watches the swarm: they take samples of usage, keep the timeline and send alerts.
+//! On the leader they also visit the sites, keep the output of scheduled runs, and start scheduled commands.
 //!
 //! Decides nothing: the crates `monitor` and `control` do. Must not know routes or roles.
 //!
@@ -9,9 +9,15 @@
 
 mod alerts;
 mod commands;
+mod heartbeat;
+mod hosts;
+mod logs;
 mod observer;
 mod run_output;
 mod sampler;
+mod timeline;
+mod timeline_files;
+mod visits;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;
@@ -20,4 +26,10 @@ pub use alerts::send_alerts;
 pub use commands::{Execute, run_commands};
 pub use observer::{Observer, seconds};
 pub use run_output::keep_run_output;
-pub use sampler::{Fetch, HISTORY_PATH, SAMPLE_PATH, sample, take_samples};
+pub use sampler::{HISTORY_PATH, SAMPLE_PATH, sample, take_samples};
+
+pub use heartbeat::send_heartbeats;
+pub use hosts::{Call, HostCall, TOO_OLD};
+pub use logs::{SEARCH_PATH, search_logs};
+pub use timeline::{ENTRIES_PATH, keep_timeline, share_timeline};
+pub use visits::{QUESTION_PATH, visit_sites};

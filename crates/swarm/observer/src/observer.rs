@@ -1,38 +1,87 @@
-//! This manager's usage samples and alerts. The loops write them, and the API reads them.
+//! This manager's usage samples, alerts and timeline. The loops write them, and the API reads them.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use skep_boxed::boxed;
+use skep_model::Timestamp;
 use skep_model::alerts::Problems;
 use skep_model::overview::Overview;
+use skep_model::timeline::TimelineEntry;
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};
+use skep_monitor::timeline::Query;
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
-use skep_os::locked;
+use skep_os::{blocking, locked};
 use tokio::sync::{Notify, watch};
+
+use crate::timeline_files::TimelineFiles;
 
 pub struct Observer {
     pub(crate) node: Node,
     pub(crate) data_root: PathBuf,
+    pub(crate) started_at: Timestamp,
     pub metrics: Mutex<Metrics>,
     /// Signals the end of each round of samples.
     pub sampled: watch::Sender<()>,
     pub alerts: watch::Sender<Problems>,
     /// Notify this while somebody is watching, to get the next samples soon.
     pub wanted: Notify,
+    timeline: Mutex<Option<Arc<TimelineFiles>>>,
+    /// Signals that the timeline has entries that other managers may lack.
+    pub(crate) recorded: Notify,
 }
 
 impl Observer {
-    pub fn new(node: Node, data_root: PathBuf) -> Self {
+    pub fn new(node: Node, data_root: PathBuf, started_at: Timestamp) -> Self {
         Self {
+            started_at,
             node,
             data_root,
             metrics: Mutex::default(),
             sampled: watch::Sender::default(),
             alerts: watch::Sender::default(),
             wanted: Notify::new(),
+            timeline: Mutex::default(),
+            recorded: Notify::new(),
         }
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.node.managers().leader.is_some_and(|leader| Some(leader) == self.node.info().node_id)
+    }
+
+    /// Returns the files of the swarm that this host manages.
+    pub(crate) fn timeline_files(&self) -> std::io::Result<Arc<TimelineFiles>> {
+        let swarm = self.node.view().ok().and_then(|view| Some(view.cluster()?.id.to_string()));
+        let folder = self
+            .data_root
+            .join("timeline")
+            .join(swarm.ok_or_else(|| std::io::Error::other("this node is no manager"))?);
+        let mut open = locked(&self.timeline);
+        open.take_if(|files| files.folder() != folder);
+        Ok(open.get_or_insert_with(|| Arc::new(TimelineFiles::new(folder))).clone())
+    }
+
+    /// Adds the entries that the timeline lacks.
+    #[boxed]
+    pub async fn record(&self, entries: Vec<TimelineEntry>) -> std::io::Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let files = self.timeline_files()?;
+        blocking(move || files.append(entries))
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "cannot write the timeline"))?;
+        self.recorded.notify_one();
+        Ok(())
+    }
+
+    #[boxed]
+    pub async fn timeline(&self, query: Query) -> std::io::Result<Vec<TimelineEntry>> {
+        let files = self.timeline_files()?;
+        blocking(move || files.select(&query)).await
     }
 
     /// Fails on a host that is no manager.

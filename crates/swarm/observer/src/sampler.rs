@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
 use skep_model::NodeId;
 use skep_model::usage::{Sample, Usage};
+use skep_model::verdict::HostQuestion;
 use skep_monitor::Metrics;
 use skep_monitor::sampling::{FileStep, PERIOD, Question, Round, SHORT_PERIOD, Sampler};
 use skep_os::file::{Durability, write_private};
@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::boxed;
+use crate::hosts::{Call, HostCall, PARALLEL_NODES};
 use crate::observer::{Observer, seconds};
 
 /// Route at which a node serves the result of [`sample`].
@@ -26,14 +27,10 @@ pub const SAMPLE_PATH: &str = "/skep/metrics/sample";
 pub const HISTORY_PATH: &str = "/skep/metrics/history";
 /// Name of the history's file in the data root.
 const FILE_NAME: &str = "usage-history";
-const PARALLEL_NODES: usize = 16;
-
-/// Gets a route of another node. Gives `None` if that fails.
-pub type Fetch = dyn Fn(NodeId, &'static str) -> BoxFuture<'static, Option<Bytes>> + Send + Sync;
 
 /// Takes samples until `stop`, and then saves their history.
 #[boxed]
-pub async fn take_samples(observer: &Observer, fetch: &Fetch, stop: &CancellationToken) {
+pub async fn take_samples(observer: &Observer, fetch: &Call, stop: &CancellationToken) {
     let mut sampler = Sampler::default();
     let rounds = async {
         loop {
@@ -50,7 +47,7 @@ pub async fn take_samples(observer: &Observer, fetch: &Fetch, stop: &Cancellatio
     }
 }
 
-async fn round(observer: &Observer, fetch: &Fetch, sampler: &mut Sampler) {
+async fn round(observer: &Observer, fetch: &Call, sampler: &mut Sampler) {
     let view = observer.node.view().ok();
     let own = observer.node.info().node_id;
     let manager = view.as_ref().zip(own.as_ref());
@@ -65,7 +62,7 @@ async fn round(observer: &Observer, fetch: &Fetch, sampler: &mut Sampler) {
             let answering: BTreeSet<NodeId> =
                 asked.buffer_unordered(PARALLEL_NODES).filter_map(std::future::ready).collect().await;
             sampler.answered(answering);
-            locked(&observer.metrics).expire(seconds());
+            locked(&observer.metrics).end_round(view, seconds());
             observer.sampled.send_replace(());
         }
         (Round::Forget, _) => *locked(&observer.metrics) = Metrics::default(),
@@ -74,15 +71,15 @@ async fn round(observer: &Observer, fetch: &Fetch, sampler: &mut Sampler) {
 }
 
 /// Returns the node's id if it has answered.
-async fn ask(observer: &Observer, fetch: &Fetch, view: &View, own: &NodeId, question: Question) -> Option<NodeId> {
+async fn ask(observer: &Observer, fetch: &Call, view: &View, own: &NodeId, question: Question) -> Option<NodeId> {
     let Question { node_id, wants_history } = question;
     let sample = match node_id == *own {
         true => sample(observer).await,
-        false => serde_json::from_slice(&fetch(node_id.clone(), SAMPLE_PATH).await?).ok()?,
+        false => serde_json::from_slice(&fetch(HostCall::new(&node_id, SAMPLE_PATH)).await.ok()?).ok()?,
     };
     locked(&observer.metrics).add(view, &node_id, &sample, seconds());
     if wants_history {
-        merge(observer, fetch(node_id.clone(), HISTORY_PATH).await?);
+        merge(observer, fetch(HostCall::new(&node_id, HISTORY_PATH)).await.ok()?);
     }
     Some(node_id)
 }
@@ -113,6 +110,7 @@ pub async fn sample(observer: &Observer) -> Sample {
             disk_size: space.used() + space.available,
             paths: node.net().paths(),
             containers: containers.collect(),
+            routers: node.answer(&HostQuestion { counts: true, ..HostQuestion::default() }).routers.unwrap_or_default(),
         }
     })
     .await

@@ -3,7 +3,9 @@
 
 mod certificates;
 mod monitoring;
+mod visits;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
@@ -23,6 +25,7 @@ pub(crate) enum Chore {
     Certificates(certificates::Due),
     Samples,
     Alerts,
+    Visits,
 }
 
 pub(crate) struct Chores {
@@ -30,11 +33,19 @@ pub(crate) struct Chores {
     dice: Dice,
     certificates: Certificates,
     monitoring: Monitoring,
+    /// The checks of each host that leads.
+    visitors: BTreeMap<HostId, skep_control::visits::Visitor>,
 }
 
 impl Chores {
     pub(crate) fn new(is_on: bool, dice: Dice) -> Self {
-        Self { is_on, dice, certificates: Certificates::default(), monitoring: Monitoring::default() }
+        Self {
+            is_on,
+            dice,
+            certificates: Certificates::default(),
+            monitoring: Monitoring::default(),
+            visitors: BTreeMap::new(),
+        }
     }
 
     /// Returns a random request that concerns the chores, if they run.
@@ -67,6 +78,8 @@ impl World {
     pub(crate) fn begin_chores(&mut self, host: HostId) {
         if self.chores.is_on {
             self.begin_monitoring(host);
+            self.chores.visitors.remove(&host);
+            self.plan_chore(host, Duration::ZERO, Chore::Visits);
         }
     }
 
@@ -83,6 +96,7 @@ impl World {
             Chore::Certificates(due) => self.certificates_due(host, due),
             Chore::Samples => self.take_samples(host),
             Chore::Alerts => self.send_alerts(host),
+            Chore::Visits => self.visit_sites(host),
         }
     }
 
@@ -110,6 +124,7 @@ impl World {
         let leader = self.all_hosts().into_iter().find(|host| self.leader(*host).is_some());
         let leader = leader.ok_or("nobody leads")?;
         self.certificates_settled(leader).map_err(|why| format!("\"every route has its certificate\": {why}"))?;
+        self.visits_settled(leader).map_err(|why| format!("\"a site that answers is green\": {why}"))?;
         self.monitoring_settled(leader).map_err(|why| format!("\"operators know how the swarm is\": {why}"))
     }
 }

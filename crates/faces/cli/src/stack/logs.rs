@@ -1,5 +1,6 @@
 //! `skep stack logs`: the merged output of a stack's tasks.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use anyhow::Context;
@@ -7,6 +8,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use skep_model::overview::{LogLine, StackDetail, Tone};
+use skep_model::timeline::TimelineEntry;
 
 use super::StackName;
 use crate::api::{Api, query};
@@ -23,12 +25,15 @@ pub struct LogFlags {
     /// Go on printing new lines
     #[arg(short, long)]
     follow: bool,
-    /// Number of last lines of each task [default: all]
+    /// Number of last lines of each present task [default: the newest 10,000 of all tasks, also of removed ones]
     #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<u64>,
-    /// Earliest time, such as 10m or 2026-01-02T13:23:37Z
-    #[arg(long, value_name = "TIME")]
+    /// Earliest time, such as 10m, 3d, 2026-01-02 or "2026-01-02 13:23"
+    #[arg(long, value_name = "TIME", value_parser = crate::time::moment)]
     since: Option<String>,
+    /// Latest time
+    #[arg(long, value_name = "TIME", value_parser = crate::time::moment, conflicts_with = "follow")]
+    until: Option<String>,
     /// Print only the lines that have this text, in any case
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
@@ -37,29 +42,45 @@ pub struct LogFlags {
     timestamps: bool,
 }
 
-pub(super) async fn run(api: &Api, flags: &LogFlags) -> anyhow::Result<()> {
-    let detail: StackDetail = api.get(&flags.stack.path()).await?;
-    let mut sources = Vec::new();
+/// Returns the parameters that name the logs. A stack or service that is gone counts if the timeline knows it.
+async fn sources(api: &Api, flags: &LogFlags) -> anyhow::Result<BTreeSet<(&'static str, String)>> {
+    let stack = &flags.stack.name;
+    let has_existed = async |name: &str| {
+        let path = format!("/skep/timeline{}", query(&[("subject", name), ("kind", "service"), ("limit", "1")]));
+        api.get::<Vec<TimelineEntry>>(&path).await.is_ok_and(|entries| !entries.is_empty())
+    };
+    let members = match api.get::<StackDetail>(&flags.stack.path()).await {
+        Err(_) if !flags.follow && has_existed(stack).await => Vec::new(),
+        detail => detail?.services,
+    };
+    let mut sources = BTreeSet::from_iter(flags.services.is_empty().then(|| ("stack", stack.clone())));
     for name in &flags.services {
-        let found = detail.services.iter().find(|member| [&member.short_name, &member.service.name].contains(&name));
-        let member = found.with_context(|| {
-            let names = Vec::from_iter(detail.services.iter().map(|member| member.short_name.as_str()));
-            format!("the stack {} has no service {name}: it has {}", detail.stack.name, names.join(", "))
-        })?;
-        sources.push(("service", member.service.name.as_str()));
+        let found = members.iter().find(|member| [&member.short_name, &member.service.name].contains(&name));
+        let full_name = found.map_or_else(|| format!("{stack}_{name}"), |member| member.service.name.clone());
+        if found.is_none() && !has_existed(&full_name).await {
+            let names = Vec::from_iter(members.iter().map(|member| member.short_name.as_str()));
+            anyhow::bail!("the stack {stack} has no service {name}: it has {}", names.join(", "));
+        }
+        sources.insert(("service", full_name));
     }
-    sources.sort_unstable();
-    sources.dedup();
-    sources.extend(sources.is_empty().then_some(("stack", detail.stack.name.as_str())));
+    Ok(sources)
+}
+
+pub(super) async fn run(api: &Api, flags: &LogFlags) -> anyhow::Result<()> {
+    let sources = sources(api, flags).await?;
     let tail = flags.tail.map(|lines| lines.to_string()).unwrap_or_default();
     let common = [
         ("follow", if flags.follow { "1" } else { "" }),
         ("tail", &tail),
+        ("limit", "10000"),
+        ("until", flags.until.as_deref().unwrap_or_default()),
         ("since", flags.since.as_deref().unwrap_or_default()),
         ("search", flags.search.as_deref().unwrap_or_default()),
     ];
     let paths = Vec::from_iter(
-        sources.iter().map(|source| format!("/skep/logs{}", query(&[&[*source], &common[..]].concat()))),
+        sources
+            .iter()
+            .map(|(kind, name)| format!("/skep/logs{}", query(&[&[(*kind, name.as_str())], &common[..]].concat()))),
     );
     let opened = try_join_all(paths.iter().map(|path| api.lines(path))).await?;
     let mut merged = stream::select_all(opened.into_iter().map(|lines| {

@@ -11,6 +11,7 @@ use skep_builder::{ClassicRequest, Prune};
 use skep_os::clock::now;
 
 use super::image_transfer::body_stream;
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Forward, Need, Route, post};
@@ -34,6 +35,7 @@ fn header_text(request: &Request, name: &str) -> String {
 
 async fn build(
     State(state): State<ServerState>,
+    door: Door,
     caller: ImageCaller,
     Params(query): Params,
     request: Request,
@@ -41,7 +43,10 @@ async fn build(
     let logins = header_text(&request, "x-registry-config");
     let secrets = header_text(&request, "x-skep-build-secrets");
     let context = body_stream(request.into_body());
+    let log = query.get("t").into_iter().flatten().find_map(|image| state.node().happenings().build_of(image));
+    let mut log = log.filter(|log| door.caller().role.may_change(&log.stack));
     let lines = caller.builder().build(ClassicRequest { query, logins, secrets, context }).await?;
+    let lines = lines.inspect(move |message| log.iter_mut().for_each(|log| log.add(message)));
     Ok(streamed("application/json", lines.map(|value| line(&value)), state.stop()))
 }
 

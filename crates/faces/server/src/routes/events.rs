@@ -19,6 +19,7 @@ use skep_node::{EventFeed, EventsFrom, SwarmEvent};
 use skep_os::clock::now;
 use tokio_stream::wrappers::BroadcastStream;
 
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Need, Route, get};
@@ -76,6 +77,7 @@ const STREAM_TYPES: [&str; 3] = ["application/x-ndjson", "application/jsonl", JS
 async fn events(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
+    door: Door,
     headers: HeaderMap,
     query: Params,
 ) -> Result<Response> {
@@ -113,6 +115,9 @@ async fn events(
     let (past, engine) = state.engine().events().subscribe(since);
     let (swarms_past, feed) = state.node().events(from)?;
     let mut past: Vec<Message> = past.into_iter().map(local).chain(swarms_past.into_iter().map(swarm)).collect();
+    if query.flag("sentences") && since.is_some() && cursor.is_empty() {
+        past.extend(from_timeline(&state, &door, since, until).await);
+    }
     // With a cursor, `past` has only events of the swarm, in the log's order.
     if cursor.is_empty() {
         past.sort_by_key(|message| message.time_nano);
@@ -132,7 +137,7 @@ async fn events(
         if version >= TRIMMED {
             (message.status, message.id, message.from) = Default::default();
         }
-        if has_sentences {
+        if has_sentences && message.sentence.is_empty() {
             let Message { kind, action, actor, .. } = &message;
             let (sentence, tone) = skep_monitor::sentences::event(kind, action, &actor.id, &actor.attributes);
             (message.sentence, message.tone) = (sentence, Some(tone));
@@ -149,4 +154,25 @@ where
     S: Stream + Send,
 {
     stream.take_until(tokio::time::sleep(after))
+}
+
+/// Returns what Docker's events lack: crashes on other nodes, and all that happened before this daemon's start.
+async fn from_timeline(
+    state: &ServerState,
+    door: &Door,
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+) -> Vec<Message> {
+    const LIMIT: usize = 1000;
+    let query = skep_monitor::timeline::Query::between(door.caller().role, since, until, LIMIT);
+    // A worker has no timeline.
+    let entries = state.observer().timeline(query).await.unwrap_or_default();
+    let messages = entries.into_iter().filter_map(|entry| {
+        let at = Timestamp::parse_rfc3339(&entry.time)
+            .filter(|at| entry.kind == "crash" || *at < state.about().started_at)?;
+        let message =
+            Message::new("timeline", &entry.kind, &entry.id, [("name".to_owned(), entry.subject)].into(), "swarm", at);
+        Some(Message { sentence: entry.text, tone: Some(entry.tone), ..message })
+    });
+    messages.collect()
 }

@@ -9,6 +9,7 @@ use axum::http::Request;
 use futures_util::future::join_all;
 use skep_model::NodeId;
 use skep_model::explain::{Explanation, MAX_PROBED, TaskProbeReport, TaskProbeRequest};
+use skep_model::verdict::{HostAnswer, HostQuestion};
 use skep_monitor::stacks::{explain_absent, explain_deploy};
 use skep_os::clock::now;
 
@@ -26,6 +27,11 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/services/{id}/explain", Need::Read, explain)
             .manual(doc("Explains why a service is not as its spec asks.").returns::<Explanation>()),
+        post(skep_observer::QUESTION_PATH, Need::Admin, answer).forward(Forward::ToNamedNode).unaudited().manual(
+            doc("Returns the TCP listeners of containers on this host, and its proxy's totals. The leader calls it.")
+                .takes::<HostQuestion>()
+                .returns::<HostAnswer>(),
+        ),
         post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).unaudited().manual(
             doc("Returns the images and the listening ports of containers on this host. Managers call it.")
                 .takes::<TaskProbeRequest>()
@@ -71,4 +77,8 @@ async fn probe(
 
 async fn probe_here(state: ServerState, request: TaskProbeRequest) -> TaskProbeReport {
     skep_os::blocking(move || state.node().probe_tasks(&request)).await
+}
+
+async fn answer(State(state): State<ServerState>, Json(question): Json<HostQuestion>) -> Json<HostAnswer> {
+    Json(skep_os::blocking(move || state.node().answer(&question)).await)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::ready;
 
+use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
@@ -10,19 +11,22 @@ use skep_api::time::parse_moment;
 use skep_model::STACK_LABEL;
 use skep_model::overview::LogLine;
 use skep_model::text::plain;
+use skep_model::timeline::{FoundLines, LogSearch};
 use skep_node::{LogRequest, LogStream, Node, TaskLog};
 use skep_os::clock::now;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::error::Result;
+use crate::error::{ApiError, Result};
 use crate::extract::Params;
-use crate::route::{Need, Route, doc, get};
+use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
-use crate::stream::logs::fixed;
 
 /// Without `follow`, the response has the newest lines up to this number, sorted by time.
 const MAX_LINES: usize = 1000;
+/// The most that the parameter `limit` can ask for.
+const HIGHEST_LIMIT: usize = 10_000;
+const MAX_SEARCH_BYTES: usize = 1000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -33,21 +37,86 @@ pub(crate) fn routes() -> Vec<Route> {
                 .query("stack", "A stack's name.")
                 .query("search", "Text that a line must contain, in any case.")
                 .query("since", "Earliest time, as in `docker logs`.")
-                .query("tail", "Number of last lines to read of each task.")
-                .query("follow", "With `1`, the response goes on. Otherwise it has at most the newest 1,000 lines.")
+                .query("until", "Latest time. It excludes `follow`.")
+                .query("limit", "Number of newest lines without `follow`: 1,000, and at most 10,000.")
+                .query(
+                    "tail",
+                    "Number of last lines to read of each task. It leaves out removed tasks, as `follow` does.",
+                )
+                .query("follow", "With `1`, the response goes on.")
                 .streams::<LogLine>("application/x-ndjson"),
+        ),
+        post(skep_observer::SEARCH_PATH, Need::Admin, search_here).forward(Forward::ToNamedNode).unaudited().manual(
+            doc("Searches the logs of this host's tasks, present and ended. Managers call it.")
+                .takes::<LogSearch>()
+                .returns::<FoundLines>(),
         ),
     ]
 }
 
+async fn search_here(State(state): State<ServerState>, Json(wanted): Json<LogSearch>) -> Json<FoundLines> {
+    let wanted = LogSearch { limit: wanted.limit.min(HIGHEST_LIMIT), ..wanted };
+    Json(skep_os::blocking(move || state.engine().search_task_logs(&wanted)).await)
+}
+
+/// A service or task that is gone is searched by the name or id as given, because its logs stay.
+fn wanted(node: &Node, query: &Params) -> Result<LogSearch> {
+    let view = node.view()?;
+    let (since, until) = super::timeline::times(query)?;
+    let limit = query.number("limit")?.unwrap_or(MAX_LINES);
+    if !(1..=HIGHEST_LIMIT).contains(&limit) || query.text("search").len() > MAX_SEARCH_BYTES {
+        return Err(ApiError::invalid(format!(
+            "ask for 1 to {HIGHEST_LIMIT} lines, and a text of at most {MAX_SEARCH_BYTES} bytes"
+        )));
+    }
+    let mut wanted = LogSearch {
+        text: query.text("search").to_owned(),
+        since: since.map(|time| time.0),
+        until: until.map(|time| time.0),
+        limit,
+        ..LogSearch::default()
+    };
+    match ["task", "service", "stack"].map(|kind| query.text(kind)) {
+        ["", "", ""] => {}
+        ["", "", stack] => {
+            (wanted.stack, wanted.services) =
+                (stack.to_owned(), view.services_of(stack).map(|service| service.spec.name.clone()).collect())
+        }
+        ["", service, _] => {
+            wanted.services.push(view.find_service(service).map_or(service, |found| &found.spec.name).to_owned())
+        }
+        [task, ..] => view.find_task(task).map_or(task, |found| found.id.as_str()).clone_into(&mut wanted.task),
+    }
+    Ok(wanted)
+}
+
 async fn search(State(state): State<ServerState>, query: Params) -> Result<Response> {
+    let mut wanted = wanted(state.node(), &query)?;
+    let tail: Option<usize> = query.number("tail")?;
+    match (query.flag("follow"), wanted.until) {
+        (true, Some(_)) => {
+            return Err(ApiError::invalid("a log that is followed has no end: leave out follow or until"));
+        }
+        (follows, None) if follows || tail.is_some() => return of_present_tasks(&state, &query, wanted.limit).await,
+        _ => wanted.limit = wanted.limit.min(tail.unwrap_or(HIGHEST_LIMIT)),
+    }
+    let lines = skep_observer::search_logs(state.node(), &*crate::remote::calls(&state), &wanted).await?;
+    match (lines.is_empty(), query.text("task"), query.text("service")) {
+        (false, ..) | (true, "", "") => {}
+        (true, "", service) => drop(state.node().service_inspect(service)?),
+        (true, task, _) => drop(state.node().task_inspect(task)?),
+    }
+    Ok(streamed("application/x-ndjson", stream::iter(lines).map(|found| line(&found)), state.stop()))
+}
+
+async fn of_present_tasks(state: &ServerState, query: &Params, limit: usize) -> Result<Response> {
     let (node, wanted) = (state.node().clone(), query.text("search").to_lowercase());
-    let merged = stream::select_all(open(&node, &query).await?.into_iter().map(ReceiverStream::new));
+    let merged = stream::select_all(open(&node, query).await?.into_iter().map(ReceiverStream::new));
     let mut found = merged.filter_map(move |item| {
         ready(match item {
             Ok(log) => matching(&node, &log, &wanted),
             Err(error) => Some(LogLine {
-                time: fixed(now()),
+                time: now().sortable(),
                 stderr: true,
                 text: plain(&error.to_string()),
                 ..LogLine::default()
@@ -61,7 +130,7 @@ async fn search(State(state): State<ServerState>, query: Params) -> Result<Respo
         let (mut newest, mut numbers) = (BTreeSet::new(), 0_u64..);
         while let Some(next) = found.next().await {
             newest.insert((next.time.clone(), numbers.next(), next));
-            if newest.len() > MAX_LINES {
+            if newest.len() > limit {
                 newest.pop_first();
             }
         }
@@ -97,5 +166,5 @@ fn matching(node: &Node, log: &TaskLog, wanted: &str) -> Option<LogLine> {
         Some(container) => format!("{task}.{container}@{host}"),
         None => format!("{task}@{host}"),
     };
-    Some(LogLine { time: fixed(log.at), source: plain(&source), stderr: log.stderr, text })
+    Some(LogLine { time: log.at.sortable(), source: plain(&source), stderr: log.stderr, text })
 }

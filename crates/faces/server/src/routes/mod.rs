@@ -2,6 +2,7 @@
 //! request, makes one call and writes the response. Decisions are made elsewhere.
 
 pub(crate) mod accounts;
+pub(crate) mod alerts;
 pub(crate) mod archive;
 pub(crate) mod automation;
 pub(crate) mod backup;
@@ -41,6 +42,7 @@ pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod task_commands;
 pub(crate) mod tasks;
+pub(crate) mod timeline;
 pub(crate) mod tunnels;
 pub(crate) mod unserved;
 pub(crate) mod volume_files;

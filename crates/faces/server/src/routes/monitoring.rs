@@ -1,4 +1,4 @@
-//! The live overview, usage, metrics and alerts.
+//! The live overview, usage, traffic and metrics.
 
 use std::time::Duration;
 
@@ -7,15 +7,13 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
-use skep_api::monitoring::{Alert, Chart, Delivery, ScrapeLabels, ScrapeTarget};
-use skep_model::error::sentence;
+use skep_api::monitoring::{Chart, ScrapeLabels, ScrapeTarget, TrafficChart};
 use skep_model::overview::Overview;
-use skep_model::usage::Sample;
+use skep_model::usage::{RequestCounts, Sample};
 use skep_monitor::overview::Listed;
-use skep_monitor::series_of;
+use skep_monitor::{RouteTraffic, Span, series_of};
 use skep_observer::{HISTORY_PATH, SAMPLE_PATH, seconds};
 use skep_os::locked;
-use skep_telemetry::notify::{Channel, Message};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, header};
 use crate::metrics;
-use crate::route::{Forward, Need, Route, doc, get, post};
+use crate::route::{Forward, Need, Route, doc, get};
 use crate::state::ServerState;
 use crate::stream::lines::streamed;
 
@@ -45,11 +43,17 @@ pub(crate) fn routes() -> Vec<Route> {
                 .query("service", "A service's name or id.")
                 .query("task", "A task's id.")
                 .query("day", "With `1`, the last day.")
+                .query("month", "With `1`, the last 30 days.")
                 .returns::<Chart>(),
         ),
-        get("/skep/alerts", Need::Read, alerts).manual(doc("Lists the present alerts.").returns::<Vec<Alert>>()),
-        post("/skep/alerts/test", Need::Admin, test_alert)
-            .manual(doc("Sends a test alert on every channel.").returns::<Vec<Delivery>>()),
+        get("/skep/traffic", Need::Read, traffic).manual(
+            doc("Returns the requests, errors and latency of a service in the last hour.")
+                .query("service", "A service's name or id.")
+                .query("route", "One of its routes, as `/skep/watch` names it; by default all.")
+                .query("day", "With `1`, the last day.")
+                .query("month", "With `1`, the last 30 days.")
+                .returns::<TrafficChart>(),
+        ),
         get("/metrics", Need::Read, |State(state)| metrics::page(state, true))
             .forward(Forward::ToNamedNode)
             .manual(doc("Returns this host's metrics for Prometheus.").returns_bytes("text/plain")),
@@ -106,8 +110,23 @@ async fn usage(State(state): State<ServerState>, query: Params) -> Result<Json<C
         ["", "", task] if !task.is_empty() => series_of(&state.node().task_inspect(task)?),
         _ => return Err(ApiError::invalid("give one of the parameters node, service and task")),
     };
-    let chart = locked(&state.observer().metrics).history.chart(&series, query.flag("day"), seconds());
+    let chart = locked(&state.observer().metrics).history.chart(&series, span(&query), seconds());
     Ok(Json(Chart { start: chart.start, step: chart.step, points: chart.points }))
+}
+
+fn span(query: &Params) -> Span {
+    match (query.flag("month"), query.flag("day")) {
+        (true, _) => Span::Month,
+        (false, true) => Span::Day,
+        (false, false) => Span::Hour,
+    }
+}
+
+async fn traffic(State(state): State<ServerState>, query: Params) -> Result<Json<TrafficChart>> {
+    let series = RouteTraffic::series(&state.node().service_inspect(query.text("service"))?.id, query.text("route"));
+    let chart = locked(&state.observer().metrics).history.chart(&series, span(&query), seconds());
+    let points = chart.points.into_iter().map(|point| Some(RequestCounts::from_array(point?.to_array()))).collect();
+    Ok(Json(TrafficChart { start: chart.start, step: chart.step, points }))
 }
 
 async fn sample(State(state): State<ServerState>) -> Json<Sample> {
@@ -128,25 +147,4 @@ async fn targets(State(state): State<ServerState>, headers: HeaderMap) -> Result
         },
     });
     Ok(Json(targets.collect()))
-}
-
-async fn alerts(State(state): State<ServerState>) -> Result<Json<Vec<Alert>>> {
-    state.node().view()?;
-    let present = state.observer().alerts.borrow();
-    Ok(Json(present.iter().map(|(id, message)| Alert { id: id.clone(), message: message.clone() }).collect()))
-}
-
-async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Delivery>>> {
-    let settings = state.node().view()?.settings();
-    let firing = [("test/alert".to_owned(), "This is a test alert.".to_owned())];
-    let message = Message { sender: skep_node::hostname(), firing: firing.into(), resolved: [].into() };
-    let mut results = Vec::new();
-    for channel in Channel::configured(&settings) {
-        let error = channel.send(&settings, &message).await.err().map(|error| sentence(&error));
-        results.push(Delivery { channel: channel.setting().key.to_owned(), error: error.unwrap_or_default() });
-    }
-    if results.is_empty() {
-        return Err(ApiError::invalid("there is no channel: set alerts.webhook, alerts.ntfy or alerts.smtp"));
-    }
-    Ok(Json(results))
 }

@@ -30,7 +30,7 @@ impl LogStyle {
         }
         let mut line = BytesMut::with_capacity(data.len() + 64);
         if self.timestamps {
-            line.put_slice(fixed(time).as_bytes());
+            line.put_slice(time.sortable().as_bytes());
             line.put_u8(b' ');
         }
         if self.details {
@@ -40,12 +40,6 @@ impl LogStyle {
         line.put_slice(data);
         self.framing.wrap(stream, line.freeze())
     }
-}
-
-/// RFC 3339 with nine fraction digits, so that columns line up (moby `RFC3339NanoFixed`).
-pub(crate) fn fixed(time: Timestamp) -> String {
-    let whole = Timestamp(time.0 - time.0.rem_euclid(1_000_000_000)).to_string();
-    format!("{}.{:09}Z", whole.trim_end_matches('Z'), time.0.rem_euclid(1_000_000_000))
 }
 
 /// `k=v,k=v`, query-escaped. `docker service logs` reads the task and node from it.

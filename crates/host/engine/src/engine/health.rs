@@ -6,6 +6,7 @@ use std::time::Duration;
 use skep_model::container::{ContainerConfig, HealthConfig};
 use skep_os::clock;
 use tokio_util::sync::CancellationToken;
+use skep_model::check::CHECK_TIMED_OUT;
 
 use super::Engine;
 use crate::container::*;
@@ -40,6 +41,15 @@ pub(super) fn initial(config: &ContainerConfig) -> Option<Health> {
 }
 
 impl Engine {
+    /// Returns a stream with an item after each failed check and each change of the container's health, among others.
+    pub fn health_changes(&self, key: &str) -> futures_util::stream::BoxStream<'static, ()> {
+        let changes = self.find(key).ok().map(|container| container.run_state.subscribe());
+        Box::pin(futures_util::stream::unfold(changes, |mut changes| async move {
+            changes.as_mut()?.changed().await.ok()?;
+            Some(((), changes))
+        }))
+    }
+
     /// Runs the health checks until the run ends.
     pub(super) fn spawn_health(&self, container: &Arc<Container>, token: CancellationToken) {
         let record = container.record();
@@ -105,6 +115,8 @@ impl Engine {
         });
         if let (Some(status), Ok(record)) = (changed, updated) {
             self.emit(&record, format!("health_status: {}", status.as_str()), &[]);
+        }
+        if changed.is_some() || exit_code != 0 {
             container.update_run_state(|_| {});
         }
     }
@@ -141,7 +153,7 @@ fn duration(nanos: i64, default: Duration) -> Duration {
 
 fn timed_out(timeout: Duration, output: &str) -> String {
     let separator = if output.is_empty() { "" } else { ": " };
-    format!("Health check exceeded timeout ({}){separator}{output}", seconds(timeout))
+    format!("{CHECK_TIMED_OUT} ({}){separator}{output}", seconds(timeout))
 }
 
 /// Formats a duration as Go does, for whole and fractional seconds.

@@ -32,6 +32,7 @@ mod shutdown;
 mod signal;
 mod socket_mounts;
 mod start;
+mod task_logs;
 mod validate;
 mod workspace;
 

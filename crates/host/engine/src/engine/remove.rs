@@ -53,7 +53,9 @@ impl Engine {
         let record = container.update_or_warn(|r| r.state.status = Status::Removing);
         let dir = container.dir.clone();
         let gone = Arc::clone(&record);
+        let engine = self.clone();
         let removed = try_blocking(move || {
+            engine.keep_task_log(&gone);
             keep(&dir);
             crate::rootfs::unmount(&dir.join("merged"));
             match std::fs::remove_dir_all(&dir) {

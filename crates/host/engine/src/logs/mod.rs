@@ -5,6 +5,7 @@
 //! keeps nothing. All other drivers send lines elsewhere (`remote`), and also keep the file so that
 //! it can be read.
 
+pub(crate) mod archive;
 mod default_rotation;
 mod encoder;
 mod fluentd;
@@ -13,6 +14,7 @@ mod journald;
 mod options;
 mod reader;
 mod remote;
+pub(crate) mod search;
 mod server;
 mod spool;
 mod syslog;

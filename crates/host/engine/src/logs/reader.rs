@@ -16,7 +16,7 @@ use crate::container::{LogRecord, LogsRequest, StdStream};
 const BLOCK: usize = 256 * 1024;
 
 /// Returns `x.log.3.gz`, `x.log.2.gz`, `x.log.1`: oldest first.
-fn rotated(path: &Path) -> Vec<PathBuf> {
+pub(super) fn rotated(path: &Path) -> Vec<PathBuf> {
     // As long as the uncompressed file exists, it is complete.
     let there = |n: usize| [numbered(path, n), compressed(path, n)].into_iter().find(|p| p.exists());
     let mut files: Vec<_> = (1..).map_while(there).collect();
@@ -110,7 +110,7 @@ impl LogReader {
     }
 }
 
-fn open_existing(path: &Path) -> std::io::Result<Option<File>> {
+pub(super) fn open_existing(path: &Path) -> std::io::Result<Option<File>> {
     match File::open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -142,7 +142,7 @@ fn seek_tail(file: &mut File, missing: &mut Option<usize>, request: &LogsRequest
 }
 
 /// Unpacks into a file without a name, because a log is read from its end.
-fn unpacked(file: File, path: &Path) -> std::io::Result<File> {
+pub(super) fn unpacked(file: File, path: &Path) -> std::io::Result<File> {
     let mut plain = tempfile::tempfile_in(path.parent().unwrap_or(Path::new("/")))?;
     std::io::copy(&mut flate2::read::MultiGzDecoder::new(file), &mut plain)?;
     plain.rewind()?;
@@ -150,7 +150,7 @@ fn unpacked(file: File, path: &Path) -> std::io::Result<File> {
 }
 
 /// Returns `None` for a line that is no record, as a crashed host may leave one.
-fn parse(line: &[u8]) -> Option<LogRecord> {
+pub(super) fn parse(line: &[u8]) -> Option<LogRecord> {
     let line: Line<'_> = serde_json::from_slice(line).ok()?;
     Some(LogRecord {
         stream: if line.stream == "stderr" { StdStream::Stderr } else { StdStream::Stdout },

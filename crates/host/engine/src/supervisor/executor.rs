@@ -77,7 +77,8 @@ impl SkepExecutor {
                 };
                 let shown = path.to_string_lossy();
                 let code = if errno == nix::errno::Errno::ENOENT { 127 } else { 126 };
-                ExecFailure::new(code, format!("exec {shown}: {}", describe(errno)))
+                let hint = if code == 127 { crate::init::missing_interpreter(&shown) } else { String::new() };
+                ExecFailure::new(code, format!("exec {shown}: {}{hint}", describe(errno)))
             }
             Err(failure) => failure,
         }

@@ -97,7 +97,7 @@ pub(crate) fn sticky_id(name: &str) -> u64 {
 }
 
 impl Backend {
-    pub(super) fn new(server: Server, task: Option<PoolMember>, gate: Option<Gate>, sockets: Arc<dyn Sockets>) -> Self {
+    pub(crate) fn new(server: Server, task: Option<PoolMember>, gate: Option<Gate>, sockets: Arc<dyn Sockets>) -> Self {
         let (Location::Host(name) | Location::Pool(name)) = &server.location;
         let host = task.map_or_else(|| name.clone(), |task| task.address.to_string());
         let authority = format!("{host}:{}", server.port);
@@ -201,7 +201,7 @@ impl Backend {
         Box::pin(self.speak_http(stream, port, wanted, tls)).await
     }
 
-    async fn speak_http(
+    pub(crate) async fn speak_http(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         port: u16,

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub(crate) mod blobs;
 pub(crate) mod cancel;
 mod changed_mounts;
+mod domains;
 mod followed_images;
 pub mod git;
 pub(crate) mod join_tokens;

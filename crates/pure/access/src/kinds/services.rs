@@ -10,6 +10,7 @@ use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::DASHBOARD_PORT;
 use skep_model::shipped::Shipped;
 use skep_model::task::ContainerSpec;
+use skep_model::verdict::SiteCheck;
 use skep_model::volume::Volume;
 use skep_model::volume::mounts::{REPLICAS_LABEL, SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
@@ -210,6 +211,8 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     automation::check(view, spec)?;
     pods::check(spec)?;
     skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
+    SiteCheck::read(&spec.labels)?;
+    super::domains::check(view, spec)?;
     skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.
     validate::constraints(spec).map_err(|invalid| Denied::Rpc {

@@ -6,6 +6,7 @@ mod kubernetes;
 use std::collections::BTreeMap;
 
 use skep_model::resource::{ONLY, Resource};
+use skep_store::Format;
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -14,6 +15,14 @@ use crate::request::Request;
 pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<String>>) -> Result<Admitted> {
     let mut settings = request.view.settings();
     for (key, value) in changes {
+        if value.is_some()
+            && request.view.format() < Format::THIRD
+            && skep_model::settings::OF_THIRD_FORMAT.iter().any(|setting| setting.key == key)
+        {
+            return Err(Denied::BadRequest(format!(
+                "{key} needs a newer release of skep on every manager: upgrade them first"
+            )));
+        }
         settings.set(key, value.clone()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     }
     crate::ports::check_kubernetes_port(request.view, &settings).map_err(Denied::BadRequest)?;

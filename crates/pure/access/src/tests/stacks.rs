@@ -94,6 +94,7 @@ impl Swarm {
         let service = self.service(name);
         let task_id = TaskId::from_bits(self.index.into());
         let task = NewTask {
+            is_on_probation: false,
             id: task_id.clone(),
             service_id: service.id.clone(),
             spec_version: service.spec_version,

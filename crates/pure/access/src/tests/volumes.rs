@@ -90,6 +90,7 @@ impl Swarm {
     pub(super) fn run_task(&mut self, service: &str, node: &str) {
         let (service, task_id) = (self.service(service), TaskId::from_bits(1));
         self.change(Change::CreateTask(Box::new(NewTask {
+            is_on_probation: false,
             id: task_id.clone(),
             service_id: service.id.clone(),
             spec_version: service.spec_version,

@@ -130,13 +130,17 @@ impl Members {
     /// Balances over the service's tasks that may get new connections, and for which `backend` returns something.
     pub(super) fn ring<T: Clone>(
         &self,
-        Source { set, self_node, .. }: Source<'_>,
+        Source { set, self_node, network }: Source<'_>,
         service_id: &ServiceId,
         service: &ServiceRecord,
         backend: impl Fn(&EndpointRecord) -> Option<T>,
     ) -> Ring<T> {
         let mut serving = Vec::from_iter(self.tasks_of(service_id));
-        serving.retain(|(id, task)| task.serving && !set.is_canary(service_id, id));
+        // Visitors come by the ingress network, and get only healthy tasks.
+        let takes_starting = !network.spec.ingress && !serving.iter().any(|(_, task)| task.serving);
+        serving.retain(|(id, task)| {
+            (task.serving || (takes_starting && task.is_becoming_healthy)) && !set.is_canary(service_id, id)
+        });
         serving.sort_unstable_by_key(|(_, task)| task.address);
         let candidates = serving.into_iter().filter_map(|(id, task)| {
             let weight = set.nodes.get(&task.node_id).map_or(1, |node| node.weight);

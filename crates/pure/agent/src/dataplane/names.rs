@@ -33,7 +33,10 @@ impl Registration {
         if vip.is_none() && tasks.is_empty() {
             return registration;
         }
-        let serving = Vec::from_iter(tasks.iter().filter(|task| task.serving).map(|task| task.address));
+        let mut serving = Vec::from_iter(tasks.iter().filter(|task| task.serving).map(|task| task.address));
+        if serving.is_empty() {
+            serving.extend(tasks.iter().filter(|task| task.is_becoming_healthy).map(|task| task.address));
+        }
         for name in BTreeSet::from_iter(tasks.iter().flat_map(|task| &task.aliases).chain([name])) {
             // The name is known even if no task serves. The answer is empty then, and the query does not go outside.
             registration.add(name, Kind::Service, if vip.is_some() { vip.as_slice() } else { &serving });

@@ -67,6 +67,7 @@ fn set() -> AssignmentSet {
         ("dns", "d2", "n2", "back", "10.0.1.32", true),
     ] {
         let record = EndpointRecord {
+            is_becoming_healthy: false,
             hostname: String::new(),
             service_id: service.parse().unwrap(),
             node_id: node.parse().unwrap(),
@@ -315,7 +316,16 @@ fn change(set: &mut AssignmentSet, mut number: u64) {
             holder.iter().for_each(|key| _ = set.endpoints.remove(key));
             let (aliases, serving) = (Vec::from_iter((pick(9) == 0).then_some(alias)), pick(3) > 0);
             let task_name = format!("{service_id}.{task}");
-            let record = EndpointRecord { service_id, node_id, address, task_name, hostname: name, aliases, serving };
+            let record = EndpointRecord {
+                is_becoming_healthy: false,
+                service_id,
+                node_id,
+                address,
+                task_name,
+                hostname: name,
+                aliases,
+                serving,
+            };
             set.endpoints.insert((on, task.parse().unwrap()), Arc::new(record));
         }
     }

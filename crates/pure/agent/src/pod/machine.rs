@@ -74,7 +74,7 @@ impl PodMachine {
             shared_grace: task.spec.setup().map(|_| task.stop_grace_period()).or(task.deletion_grace),
             awaits_peers: task.spec.restart.is_some_and(|policy| policy.condition != RestartCondition::Any),
             awaits_ports: !has_readiness_probe && !ports_awaited(task).is_empty(),
-            listening: if task.can_serve() { Progress::Done } else { Progress::NotOrdered },
+            listening: if task.status.can_serve() { Progress::Done } else { Progress::NotOrdered },
             ending: None,
             failures: task.failures_in_place().cloned(),
             retry_at: None,

@@ -22,6 +22,7 @@ pub(crate) fn task() -> Task {
     let mut spec = TaskSpec::default();
     spec.container.image = "nginx:1".into();
     Task {
+        is_on_probation: false,
         id,
         meta: Meta::default(),
         service_id,

@@ -1,5 +1,6 @@
 //! The transitions of a task's state machine.
 
+mod check;
 mod pod;
 
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub struct TaskMachine {
     wake_at: Option<Timestamp>,
     pod: Option<Box<PodMachine>>,
     pacing: pod::Pacing,
+    checks: check::Checks,
 }
 
 impl TaskMachine {
@@ -69,6 +71,7 @@ impl TaskMachine {
         Self {
             pod: PodMachine::of(&task),
             pacing: pod::Pacing::default(),
+            checks: check::Checks::default(),
             task,
             phase: Phase::Observing,
             withdrawn: false,
@@ -189,6 +192,7 @@ impl TaskMachine {
             TaskEvent::Started(result) => self.started(result, now, out),
             TaskEvent::Exited(exit) => self.exited(&exit, now, out),
             TaskEvent::HealthChanged(health) => self.health(health, now, out),
+            TaskEvent::Checked(result) => self.checked(result, now, out),
             TaskEvent::StopFailed(_) if self.phase == Phase::Stopping => self.wake_at = Some(now.plus(RETRY_DELAY)),
             TaskEvent::StopFailed(_) => {}
             TaskEvent::Removed(result) => self.removed(result, now, out),
@@ -415,11 +419,10 @@ impl TaskMachine {
         }
     }
 
-    /// Returns the port that nginx-proxy would choose among `exposed`, or else the one that was reported before.
+    /// Returns the only TCP port among `exposed`, or else the one that was reported before.
     fn exposed_port(&self, exposed: &[String]) -> Option<u16> {
-        let is_routed = self.task.spec.container.env.iter().any(|variable| variable.starts_with("VIRTUAL_HOST"));
         let mut ports = exposed.iter().filter_map(|port| port.strip_suffix("/tcp")?.parse().ok());
-        let only = ports.next().filter(|_| is_routed && ports.next().is_none());
+        let only = ports.next().filter(|_| ports.next().is_none());
         only.or(self.task.status.container.as_ref().and_then(|container| container.exposed_port))
     }
 
@@ -456,6 +459,7 @@ impl TaskMachine {
         match health {
             Health::Starting => {}
             Health::Healthy => self.runs(now, out),
+            Health::Unhealthy if self.survives_check() => {}
             Health::Unhealthy => {
                 self.unhealthy = true;
                 self.stop(now, out);
@@ -552,6 +556,7 @@ impl TaskMachine {
         if state <= self.task.status.state || self.task.status.state.is_terminal() {
             return;
         }
+        let check = if self.unhealthy { self.checks.latest.clone() } else { None };
         let status = &mut self.task.status;
         *status = TaskStatus {
             state,
@@ -562,6 +567,7 @@ impl TaskMachine {
             host_ports: std::mem::take(&mut status.host_ports),
             addresses: std::mem::take(&mut status.addresses),
             pod: status.pod.take(),
+            check,
         };
         out.push(Effect::Report(status.clone()));
     }

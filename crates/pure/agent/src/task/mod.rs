@@ -22,6 +22,7 @@ use skep_model::Timestamp;
 use skep_model::task::{Task, TaskStatus};
 
 pub use machine::TaskMachine;
+use skep_model::check::FailedCheck;
 
 pub(crate) use crate::observation::RETRY_DELAY;
 pub use crate::observation::{ContainerFacts, Exit, Health, Observation, Started, ports_awaited};
@@ -52,6 +53,8 @@ pub enum TaskEvent {
     Started(Result<Started, String>),
     Exited(Exit),
     HealthChanged(Health),
+    /// The reason why a container is not healthy, or `None` if all are. Comes before the change of health.
+    Checked(Option<FailedCheck>),
     /// A Stop or Kill returned, but the container has not ended. The exit itself is `Exited`.
     StopFailed(String),
     Removed(Result<(), String>),

@@ -60,3 +60,9 @@ pub fn has_ended_with_host(view: &View, task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.exit_code == LOST_WITH_HOST)
         && node.is_some_and(|node| task.meta.created_at < node.status.since)
 }
+
+/// Time that a task gets to start although it shows a fault: `usual`, unless its service asks for another.
+pub fn start_allowance(spec: &ServiceSpec, usual: Duration) -> Duration {
+    let start_period = spec.task.container.healthcheck.as_ref().map_or(0, |check| check.start_period);
+    update_deadline(&spec.labels).ok().flatten().unwrap_or(usual).max(Duration::from_nanos(start_period.unsigned_abs()))
+}

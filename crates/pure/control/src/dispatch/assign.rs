@@ -1,7 +1,6 @@
 //! Derives a node's assignments from the View.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_model::Labels;
@@ -336,12 +335,12 @@ impl Affected {
     }
 }
 
-/// What other nodes see of a task; `None` if it has no address.
-fn shown_to_others(task: &Task) -> Option<(bool, &BTreeMap<NetworkId, Ipv4Addr>, Option<NodeId>)> {
+/// Whether a task serves, and what else other nodes see of it; `None` if it has no address.
+fn shown_to_others(task: &Task) -> Option<(bool, impl PartialEq)> {
     let addresses = &task.status.addresses;
     if task.networks.is_empty() && addresses.is_empty() || task.status.state.is_terminal() {
         return None;
     }
     let serving = task.can_serve() && task.is_wanted();
-    Some((serving, addresses, task.node_id.clone()))
+    Some((serving, (task.is_becoming_healthy(), addresses, &task.node_id)))
 }

@@ -148,6 +148,7 @@ fn endpoint(view: &View, task: &Task, network: &NetworkId) -> Option<EndpointRec
         hostname: hostname(view, task).unwrap_or_default(),
         aliases: given.or_else(asked).cloned().unwrap_or_default(),
         serving: is_serving(view, task),
+        is_becoming_healthy: task.is_becoming_healthy() && !view.is_down(&node_id),
         node_id,
     })
 }

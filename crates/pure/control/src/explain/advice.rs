@@ -35,13 +35,17 @@ impl ServiceContext<'_> {
             )
         } else if error.contains(UNHEALTHY) {
             "Its health check fails: see `docker inspect` of the container on that host, under State.Health.".to_owned()
+        } else if error.starts_with("unhealthy") {
+            format!("Mend the check or its cause. `skep timeline {name}` has the task's last lines.")
         } else if error.contains(NODE_CHANGED) {
             format!(
                 "The node changed and no longer fits. See the constraints and reservations in `docker service inspect \
                  --pretty {name}`."
             )
         } else {
-            format!("See its output with `docker service logs {name}`.")
+            format!(
+                "See its output with `docker service logs {name}`, and its first crash with `skep timeline {name}`."
+            )
         }
     }
 

@@ -12,10 +12,11 @@ mod place;
 mod pods;
 pub mod probes;
 mod replaced;
-mod routes;
+pub(crate) mod routes;
 mod storage;
-mod ways;
-mod words;
+mod verdict;
+pub(crate) mod ways;
+pub(crate) mod words;
 mod workloads;
 
 #[cfg(test)]
@@ -56,7 +57,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.restarts_in_place(&mut explanation);
     explanation.risks.extend(about.replaced_files());
     explanation.warnings.extend(about.missed_migrations());
-    explanation.findings.extend(routes::findings(view, service));
+    explanation.add(routes::findings(view, service));
     explanation.automation.extend(service.spec.workload.as_deref().map(workloads::owner));
     automation::add(view, service, now, &mut explanation);
     explanation.findings.sort_by_key(|finding| finding.about);
@@ -78,7 +79,7 @@ fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> 
 /// How the tasks of a slot ended.
 struct End {
     last: Arc<Task>,
-    /// Number of ended tasks in the store.
+    /// Number of tasks that have ended.
     times: usize,
     /// No task follows.
     given_up: bool,
@@ -125,6 +126,7 @@ impl<'a> ServiceContext<'a> {
         self.moves(&mut findings);
         self.starting(&mut findings);
         self.pods(&mut findings);
+        self.visitors(&mut findings);
         self.nodes(&mut findings);
         findings.sort_by_key(|finding| finding.about);
         if !complete && findings.is_empty() {
@@ -271,8 +273,9 @@ impl<'a> ServiceContext<'a> {
             {
                 continue;
             }
-            let times = tasks.iter().filter(|t| ended(t)).count();
+
             let Some(last) = tasks.iter().rev().find(|t| ended(t)) else { continue };
+            let times = tasks.iter().filter(|t| ended(t)).count().max(self.restarts_of_slot(last));
             // A later task was stopped for another reason, such as a drain, so the slot does not wait for this one.
             let has_successor = tasks.iter().any(|task| {
                 task.meta.created_at > last.meta.created_at
@@ -289,7 +292,7 @@ impl<'a> ServiceContext<'a> {
             let error = match (last.status.state, last.status.error.as_str()) {
                 (TaskState::Complete, _) => advice::EXIT_0.to_owned(),
                 (_, "") => "no reason was given".to_owned(),
-                (_, error) => error.to_owned(),
+                _ => last.status.cause(),
             };
             // A replacement that was rejected during its restart delay stays wanted, and is replaced after the delay.
             let given_up = live.is_none() && tasks.iter().all(|t| t.desired_state != TaskState::Ready);
@@ -321,6 +324,9 @@ impl<'a> ServiceContext<'a> {
                 RestartCondition::None => "the restart condition is none".to_owned(),
                 RestartCondition::OnFailure if tasks.iter().all(|t| t.status.state == TaskState::Complete) => {
                     "the restart condition is on-failure".into()
+                }
+                _ if tasks.iter().all(|task| crate::census::is_failed_one_shot(self.view, self.service, task)) => {
+                    "its Compose file has no `restart`".to_owned()
                 }
                 _ if is_rolled_back_job(self.view, self.service) => "its deploy was rolled back".to_owned(),
                 _ if policy.max_attempts > 0 => format!(
@@ -404,9 +410,10 @@ impl<'a> ServiceContext<'a> {
                         "{name} has been in preparation on {on} for {since}: that node is still pulling its image or creating its container."
                     )
                 }
+                _ if let Some(check) = &task.status.check => format!("{name} on {on} is not healthy yet: {check}."),
                 _ if task.spec.container.healthcheck.is_some() => {
                     format!(
-                        "{name} has been running on {on} for {since} and is not healthy yet, so it gets no connections."
+                        "{name} has been running on {on} for {since} and is not healthy yet, so it gets no visitors."
                     )
                 }
                 _ => format!("{name} has been starting on {on} for {since}."),

@@ -9,6 +9,7 @@ use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::task::{MountKind, Task, TaskState};
 use skep_model::task_error::OOM_KILLED;
 use skep_model::volume::mounts::is_node_scoped;
+use skep_store::SlotKey;
 
 use super::advice::EXIT_0;
 use super::words::{count, hosts, span};
@@ -26,6 +27,12 @@ impl ServiceContext<'_> {
         explanation.findings.extend(self.rollback());
         self.restarts(explanation);
         self.data_left_behind(explanation);
+    }
+
+    /// Number of restarts with the task's template. It goes on when the history has dropped the tasks.
+    pub(super) fn restarts_of_slot(&self, task: &Task) -> usize {
+        let record = SlotKey::of(task).and_then(|slot| self.view.restarts(&task.service_id, &slot));
+        record.filter(|record| record.spec_version == task.spec_version).map_or(0, |record| record.total as usize)
     }
 
     fn rollback(&self) -> Option<Finding> {
@@ -54,14 +61,18 @@ impl ServiceContext<'_> {
             is_current && has_failed(self.service, task) && self.now.since(task.status.at) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
-        let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.error };
+        let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.cause() };
+        let restarts: usize = running.iter().map(|task| self.restarts_of_slot(task)).sum();
         let says = format!(
             "{} failed recently: {error} ({}, the last one {} ago). It runs again.",
             self.view.task_name(last),
-            count(failed.len(), "known failure"),
+            count(failed.len().max(restarts), "known failure"),
             span(self.now.since(last.status.at))
         );
-        let crashes = failed.iter().filter(|task| !has_ended_with_host(self.view, task));
+        let crashes = failed.iter().filter(|task| {
+            !has_ended_with_host(self.view, task)
+                && !crate::stacks::is_forgiven(self.view, self.service, task, task.status.at)
+        });
         let recent = crashes.filter(|task| self.now.since(task.status.at) < RECENT).count();
         if recent >= 2 || (recent == 1 && error.contains(OOM_KILLED)) {
             explanation.findings.push(finding(Topic::Failing, says, self.failure_advice(Topic::Failing, error)));

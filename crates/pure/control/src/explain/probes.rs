@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use skep_model::NodeId;
 use skep_model::explain::{
-    Build, Explanation, Finding, MAX_PROBED, ProbedContainer, TaskProbeReport, TaskProbeRequest, Topic,
+    Build, Explanation, Finding, Listener, MAX_PROBED, ProbedContainer, TaskProbeReport, TaskProbeRequest, Topic,
 };
 use skep_model::node::NodeState;
 use skep_model::service::{Protocol, Service};
@@ -35,9 +35,9 @@ pub struct Answers {
 type Probed<'a> = (Arc<Task>, &'a ProbedContainer);
 
 /// A port of the tasks to which requests are sent.
-struct Target {
-    port: u16,
-    protocol: Protocol,
+pub(crate) struct Target {
+    pub(crate) port: u16,
+    pub(crate) protocol: Protocol,
     /// The way by which they come, such as `its route`.
     way: String,
 }
@@ -95,8 +95,24 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
     }
     let (sctp, targets): (Vec<_>, Vec<_>) =
         targets(view, service).into_iter().partition(|target| target.protocol == Protocol::Sctp);
-    explanation.findings.extend(targets.iter().flat_map(|target| unreachable(view, target, &probed)));
-    explanation.findings.extend(other_builds(view, service, &probed, answers.named.as_ref()));
+    let listeners = Vec::from_iter(probed.iter().map(|(task, container)| (task.clone(), &container.listeners[..])));
+    let verdict = view.verdict(&service.id);
+    for target in &targets {
+        let findings = unreachable(view, target, &listeners);
+        // Files often publish a port that is seldom open, such as a debugger's.
+        let is_spare = target.way != ROUTE
+            && verdict.is_some_and(|verdict| verdict.has_served && verdict.main_port != Some(target.port))
+            && targets.iter().any(|other| unreachable(view, other, &listeners).is_empty());
+        if is_spare {
+            explanation.warnings.extend(findings.into_iter().map(|finding| finding.says));
+        } else {
+            explanation.add(findings);
+        }
+    }
+    explanation
+        .checked
+        .extend(verdict.iter().flat_map(|verdict| &verdict.pages).map(|url| format!("the status of {url}")));
+
     ways::judge(
         view,
         service,
@@ -105,6 +121,8 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
         explanation,
     );
     explanation.findings.sort_by_key(|finding| finding.about);
+    // Another build is seldom the cause of what else was found.
+    explanation.findings.extend(other_builds(view, service, &probed, answers.named.as_ref()));
     explanation.as_asked &= explanation.findings.is_empty();
 
     let tasks = count(probed.len(), "running task");
@@ -126,21 +144,27 @@ fn answer<'a>(answers: &'a Answers, task: &Task) -> Result<&'a ProbedContainer, 
     containers.iter().find(|container| Some(&container.id) == id).ok_or("its container has just ended")
 }
 
+const ROUTE: &str = "its route";
+
+impl Target {
+    pub(crate) fn routed(port: u16) -> Self {
+        Self { port, protocol: Protocol::Tcp, way: ROUTE.to_owned() }
+    }
+
+    pub(crate) fn published(service: &Service) -> impl Iterator<Item = Self> {
+        service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| Self {
+            port: port.target_port,
+            protocol: port.protocol,
+            way: match port.published_port {
+                0 => "a published port".to_owned(),
+                published => format!("the published port {published}"),
+            },
+        })
+    }
+}
+
 fn targets(view: &View, service: &Service) -> Vec<Target> {
-    let routed = routes::target_ports(view, service).into_iter().map(|port| Target {
-        port,
-        protocol: Protocol::Tcp,
-        way: "its route".to_owned(),
-    });
-    let published = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| Target {
-        port: port.target_port,
-        protocol: port.protocol,
-        way: match port.published_port {
-            0 => "a published port".to_owned(),
-            published => format!("the published port {published}"),
-        },
-    });
-    routed.chain(published).collect()
+    routes::target_ports(view, service).into_iter().map(Target::routed).chain(Target::published(service)).collect()
 }
 
 fn port_text(port: u16, protocol: Protocol) -> String {
@@ -148,12 +172,12 @@ fn port_text(port: u16, protocol: Protocol) -> String {
 }
 
 /// Reports the tasks that take no requests on the target, together where they listen alike.
-fn unreachable(view: &View, target: &Target, probed: &[Probed<'_>]) -> Vec<Finding> {
+pub(crate) fn unreachable(view: &View, target: &Target, probed: &[(Arc<Task>, &[Listener])]) -> Vec<Finding> {
     let mut on_loopback = Vec::new();
     let mut by_open_ports = BTreeMap::<BTreeSet<(u16, Protocol)>, Vec<Arc<Task>>>::new();
-    for (task, container) in probed {
+    for (task, listeners) in probed {
         let ports = |is_loopback: bool| {
-            let listeners = container.listeners.iter().filter(|listener| listener.is_loopback == is_loopback);
+            let listeners = listeners.iter().filter(|listener| listener.is_loopback == is_loopback);
             BTreeSet::from_iter(
                 listeners.map(|listener| (listener.port, if listener.is_udp { Protocol::Udp } else { Protocol::Tcp })),
             )

@@ -7,57 +7,103 @@ use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::proxy::HTTP_LABEL;
 use skep_model::service::Service;
 use skep_routes::config::{Config, Router, Traffic};
+use skep_routes::rule::Subject;
 use skep_routes::selection;
-use skep_routes::service::{Location, Scheme, ServiceKind};
+use skep_routes::service::{Location, Scheme};
 use skep_store::View;
 
 use super::finding;
 use crate::routing::Routing;
 
+/// Returns the reason why requests for one of the service's routes cannot reach it. `routers` are its own.
+pub(crate) fn obstacle(view: &View, config: &Config, service: &Service, routers: &[&Router]) -> Option<Finding> {
+    let spec = &service.spec;
+    let say = |says: String, advice: &str| Some(finding(Topic::Route, says, advice));
+    if let Some(taker) = crate::routing::taker(view, service) {
+        return say(
+            format!("The service {} has taken its domains.", taker.spec.name),
+            "Remove its routes, or the service.",
+        );
+    }
+    let routing = Routing::of(view);
+    if routing.services.get(&service.id).is_none_or(|routed| routed.labels.is_empty()) {
+        spec.labels.get(HTTP_LABEL)?;
+        let reason =
+            routing.ports.values().flatten().next().map(|other| format!(", because the service {other} goes first"));
+        return say(
+            format!("The proxy is off{}.", reason.unwrap_or_default()),
+            "Free ports 80 and 443, and run `skep proxy set enabled=true`.",
+        );
+    }
+    if (routers.is_empty() || routers.iter().any(|router| router.service.is_none()))
+        && let Some(problem) = problems(config, service).next()
+    {
+        return Some(problem);
+    }
+    routers.iter().find_map(|router| {
+        if is_clear_on_443(config, router) {
+            let says = format!("The router {} serves clear text on port 443, and HTTPS gets 404.", router.name);
+            return say(says, "Give the router the label `tls=true`, or its entry point the setting `http.tls=true`.");
+        }
+        let (page, winner) = hidden_by(config, router)?;
+        say(
+            format!("Requests for {page} go to the service {}, which has the same domain.", winner.owner),
+            "Give one of the two another domain.",
+        )
+    })
+}
+
+fn problems(config: &Config, service: &Service) -> impl Iterator<Item = Finding> {
+    let own = config.problems.iter().filter(|problem| problem.owner == service.spec.name);
+    own.map(|problem| finding(Topic::Route, format!("A route is not in force: {}.", problem.text), ""))
+}
+
+/// Returns a page of the router that another service's router gets, although no priority says so.
+fn hidden_by<'a>(config: &'a Config, router: &Router) -> Option<(String, &'a Router)> {
+    let entry = config.entry_points.get(&router.entry_point)?;
+    let has_usual_priority = |router: &Router| usize::try_from(router.priority) == Ok(router.rule_text.len());
+    router.rule.front_pages().into_iter().find_map(|(host, path)| {
+        let winner = &config.routers[config.route(entry, router.traffic, &Subject::of_page(host, path))?];
+        let is_other = winner.owner != router.owner && !winner.owner.is_empty() && winner.service != router.service;
+        let is_meant =
+            winner.priority != router.priority && !(has_usual_priority(winner) && has_usual_priority(router));
+        (is_other
+            && !is_meant
+            && winner.rule.front_pages().iter().any(|(other, _)| *other == host)
+            && !winner.redirects(host, path))
+        .then(|| (format!("{host}{path}"), winner))
+    })
+}
+
 pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
-    let (spec, name, mut found) = (&service.spec, &service.spec.name, Vec::new());
-    let mut say = |says: String, advice: &str| found.push(finding(Topic::Route, says, advice));
+    let (spec, name) = (&service.spec, &service.spec.name);
     let is_misplaced =
         spec.task.container.labels.keys().any(|key| key == HTTP_LABEL || selection::is_traefik_label(key));
     if !is_misplaced && !selection::may_have_routes(spec) {
         return Vec::new();
     }
     let routing = Routing::of(view);
+    let config = routing.config(view);
+    let routers = || config.routers.iter().filter(|router| router.owner == *name);
+    let mut found = Vec::from_iter(obstacle(view, config, service, &Vec::from_iter(routers())));
     let Some(routed) = routing.services.get(&service.id).filter(|routed| !routed.labels.is_empty()) else {
-        if spec.labels.contains_key(HTTP_LABEL) {
-            let reason = routing
-                .ports
-                .values()
-                .flatten()
-                .next()
-                .map(|other| format!(", because the service {other} goes first"));
-            say(
-                format!("The proxy is off{}.", reason.unwrap_or_default()),
-                "Free ports 80 and 443, and run `skep proxy set enabled=true`.",
-            );
-        } else if is_misplaced && !view.services().any(|other| selection::is_other_proxy(&other.spec)) {
-            say(
-                "Its routes are in container labels, which the proxy does not read.".into(),
+        if found.is_empty() && is_misplaced && !view.services().any(|other| selection::is_other_proxy(&other.spec)) {
+            found.push(finding(
+                Topic::Route,
+                "Its routes are in container labels, which the proxy does not read.",
                 "In a stack file, move them to deploy.labels.",
-            );
+            ));
         }
         return found;
     };
-    let config = routing.config(view);
-    for problem in config.problems.iter().filter(|problem| problem.owner == *name) {
-        say(format!("A route is not in force: {}.", problem.text), "");
-    }
-    let routers = || config.routers.iter().filter(|router| router.owner == *name);
+    found.extend(problems(config, service));
+    let mut say = |says: String, advice: &str| found.push(finding(Topic::Route, says, advice));
     for (port, other) in routing.ports.iter().filter_map(|(port, other)| Some((port, other.as_ref()?))) {
         if routers().any(|router| {
             config.settings.entry_points.get(&router.entry_point).is_some_and(|it| it.address.port() == *port)
         }) {
             say(format!("The proxy does not have port {port}, because the service {other} publishes it."), "");
         }
-    }
-    for router in routers().filter(|router| is_clear_on_443(config, router)) {
-        let says = format!("The router {} serves clear text on port 443, and HTTPS gets 404.", router.name);
-        say(says, "Give the router the label `tls=true`, or its entry point the setting `http.tls=true`.");
     }
     for certificate in view.all::<Certificate>() {
         if !routers().any(|router| router.rule.hosts().any(|host| skep_routes::rule::covers(certificate.name, host))) {
@@ -111,24 +157,8 @@ pub(super) fn target_ports(view: &View, service: &Service) -> BTreeSet<u16> {
         return BTreeSet::new();
     }
     let config = routing.config(view);
-    // Targets that no router leads to get no requests.
-    let mut pending = Vec::from_iter(config.routers.iter().filter_map(|router| router.service));
-    let mut seen = BTreeSet::new();
-    let mut ports = BTreeSet::new();
-    while let Some(position) = pending.pop() {
-        let Some(target) = config.services.get(position).filter(|_| seen.insert(position)) else { continue };
-        if let ServiceKind::Balancer(balancer) = &target.kind {
-            let own = balancer.servers.iter().filter(|server| {
-                let is_own = matches!(&server.location, Location::Pool(name) if *name == service.spec.name);
-                // East-west calls between proxies go to a port of the peer, not of the task.
-                is_own && server.scheme != Scheme::ToPeer
-            });
-            ports.extend(own.map(|server| server.port));
-        } else if let ServiceKind::Weighted(shares, ..) = &target.kind {
-            pending.extend(shares.iter().map(|(position, _)| *position));
-        } else if let ServiceKind::Mirrored { main, .. } = &target.kind {
-            pending.push(*main);
-        }
-    }
-    ports
+    let servers = config.routers.iter().flat_map(|router| config.servers_of(router));
+    let own = servers.filter(|server| matches!(&server.location, Location::Pool(name) if *name == service.spec.name));
+    // East-west calls between proxies go to a port of the peer, not of the task.
+    own.filter(|server| server.scheme != Scheme::ToPeer).map(|server| server.port).collect()
 }

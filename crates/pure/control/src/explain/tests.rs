@@ -120,7 +120,10 @@ fn failing_tasks_are_grouped_by_error() {
         told.findings[0].says,
         "web.1 and web.2 ended on n1 and n2: task: non-zero exit (3) (6 known failures, the last one 2 seconds ago)."
     );
-    assert_eq!(told.findings[0].advice, "See its output with `docker service logs web`.");
+    assert_eq!(
+        told.findings[0].advice,
+        "See its output with `docker service logs web`, and its first crash with `skep timeline web`."
+    );
     assert!(told.findings.iter().any(|f| f.says.ends_with("in 3 seconds (restart delay).")), "{told:?}");
     check(
         &world,

@@ -79,7 +79,7 @@ pub(super) fn judge(view: &View, service: &Service, tasks: &[Arc<Task>], reach: 
     }
 }
 
-fn advice(view: &View, silent: &[Arc<Task>]) -> String {
+pub(crate) fn advice(view: &View, silent: &[Arc<Task>]) -> String {
     match behind_nat(view, silent) {
         Some(hosts) => {
             format!(

@@ -26,7 +26,7 @@ pub(super) fn list(words: &[String]) -> String {
 const NAMED: usize = 4;
 
 /// `web.1 and web.2`, or `web.1, web.2, web.3 and 17 more`.
-pub(super) fn names(view: &View, tasks: &[Arc<Task>]) -> String {
+pub(crate) fn names(view: &View, tasks: &[Arc<Task>]) -> String {
     let all: Vec<String> = tasks.iter().map(|t| view.task_name(t)).collect::<BTreeSet<_>>().into_iter().collect();
     shortened(all)
 }
@@ -45,7 +45,7 @@ pub(super) fn hostname(node: &Node) -> &str {
 }
 
 /// Hosts of the tasks; empty if none is assigned.
-pub(super) fn hosts(view: &View, tasks: &[Arc<Task>]) -> String {
+pub(crate) fn hosts(view: &View, tasks: &[Arc<Task>]) -> String {
     let nodes = tasks.iter().filter_map(|t| t.node_id.as_ref());
     let all: BTreeSet<String> =
         nodes.map(|id| view.node(id).map_or("a removed node".to_owned(), |n| hostname(n).to_owned())).collect();

@@ -13,6 +13,7 @@ use skep_model::load::Comparison;
 use skep_model::service::{Service, UpdateState};
 use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
+use skep_model::verdict::ProofState;
 use skep_store::{SlotKey, View};
 
 use super::slot::slots;
@@ -78,11 +79,19 @@ impl ServiceReconciler<'_> {
             if !self.has_lasted(service, policy, trial) {
                 return;
             }
-            let text = match trial.counts.new.requests {
-                0 => "The canary got no request through the proxy, so it passed by its health alone.".to_owned(),
-                _ => format!("The canary passed with {}.", trial.counts),
-            };
-            (TrialVerdict::Passed, text)
+            let counts = trial.counts;
+            if counts.speaks_against_canary() {
+                self.show_trial(service, trial);
+                let reason = format!("at the end of its time it had {counts}");
+                (TrialVerdict::Failed(reason.clone()), format!("The canary failed: {reason}."))
+            } else if counts.new.requests == 0 {
+                (
+                    TrialVerdict::Passed,
+                    "The canary got no request through the proxy, so it passed by its health alone.".to_owned(),
+                )
+            } else {
+                (TrialVerdict::Passed, format!("The canary passed with {counts}."))
+            }
         } else {
             (TrialVerdict::Passed, "The canary's label was removed, so the update goes on.".to_owned())
         };
@@ -93,7 +102,7 @@ impl ServiceReconciler<'_> {
 
     fn canary_failure(&mut self, service: &Service, trial: &Trial) -> Option<String> {
         for task in canaries(self.plan.view(), service).iter().filter(|task| task.is_wanted()) {
-            let (name, error) = (task.slot_name(), &task.status.error);
+            let (name, error) = (task.slot_name(), task.status.cause());
             let cause = if error.is_empty() { String::new() } else { format!(": {error:.300}") };
             match Attempt::of(task) {
                 Attempt::Ended => return Some(format!("its task {name} ended{cause}")),
@@ -103,6 +112,9 @@ impl ServiceReconciler<'_> {
                 }
                 Attempt::Starting | Attempt::Stopped | Attempt::Ready => {}
             }
+        }
+        if let Some(ProofState::Failed { reason, .. }) = crate::stacks::proof(self.plan.view(), service) {
+            return Some(reason.trim_end_matches('.').to_owned());
         }
         (trial.counts.score() >= Comparison::FAILING_SCORE).then(|| format!("it had {}", trial.counts))
     }

@@ -168,6 +168,7 @@ impl ServiceReconciler<'_> {
             start = TaskStart { desired_state: TaskState::Ready, replaces: Some(old), ..start };
         }
         let id = self.new_id(service);
+        let is_on_probation = crate::stacks::needs_probation(self.plan.view(), service, start.replaces.as_ref());
         let (slot, node_id) = match key {
             SlotKey::Slot(slot) => (Some(*slot), None),
             SlotKey::Node(node) => (None, Some(node.clone())),
@@ -187,6 +188,7 @@ impl ServiceReconciler<'_> {
             restart: start.restart,
             generic: Vec::new(),
             job_iteration: start.job_iteration,
+            is_on_probation,
         })));
         id
     }

@@ -11,8 +11,9 @@ use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over};
-use crate::census::{is_migration, is_rolled_back_job, may_keep};
+use crate::census::{is_failed_one_shot, is_migration, is_retried, is_rolled_back_job, may_keep};
 use crate::plan::Plan;
+use crate::stacks::may_try_again;
 use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
@@ -40,7 +41,10 @@ impl ServiceReconciler<'_> {
                 if self.waits_for_its_node(service, &task) || stays_for_its_move(self.plan.view(), &task) {
                     continue;
                 }
-                if is_migration(self.plan.view(), service) || is_rolled_back_job(self.plan.view(), service) {
+                let view = self.plan.view();
+                if (is_migration(view, service) && !is_retried(view, service, &task))
+                    || is_rolled_back_job(view, service)
+                {
                     // It may finish on a draining node. It gets no successor, because it may have run.
                     if task.status.state.is_terminal() || self.plan.view().is_lost(&task) {
                         self.desire(&task.id, TaskState::Shutdown);
@@ -70,7 +74,8 @@ impl ServiceReconciler<'_> {
         // A new task may be displaced while the old one beside which it was started still runs. The old one does not
         // replace it. Nor does one of an old template that finds no node, as after a rollback.
         let is_new = |t: &Task| t.spec_version == service.spec_version;
-        let outdated = |t: &Task| is_new(old) && !is_new(t) && (!old.status.state.is_terminal() || t.node_id.is_none());
+        let is_final = old.status.state.is_terminal() && !may_try_again(view, service, old);
+        let outdated = |t: &Task| is_new(old) && !is_new(t) && (!is_final || t.node_id.is_none());
         let on_trial = version_on_trial(view, &service.id);
         let is_taken_now = || {
             view.tasks_of_slot(&service.id, &slot.key)
@@ -129,7 +134,7 @@ impl ServiceReconciler<'_> {
             RestartCondition::Any | RestartCondition::OnFailure => old.status.state != TaskState::Complete,
             RestartCondition::None => false,
         };
-        wanted && self.has_attempts(service, slot, old, &policy)
+        wanted && self.has_attempts(service, slot, old, &policy) && !is_failed_one_shot(self.plan.view(), service, old)
     }
 
     /// Whether the slot's last task ended by itself and the restart policy does not replace it. It then keeps its slot

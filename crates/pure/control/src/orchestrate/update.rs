@@ -19,7 +19,7 @@ use super::restart::extra_grace;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
 use crate::census::{has_ended_early, has_ended_well, may_keep, patience, takes_new_tasks};
-use crate::stacks::{is_deployed, is_rolling_out};
+use crate::stacks::{is_deployed, is_rolling_out, may_try_again};
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// Progress of one slot.
@@ -276,11 +276,15 @@ fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Prog
     if let Some(task) = current.filter(|t| t.is_ready()) {
         return Progress::Done(task.status.at);
     }
-    if let Some(failures) = current.and_then(|task| task.failures_in_place()) {
+    if let Some(failures) =
+        current.and_then(|task| task.failures_in_place().filter(|_| !may_try_again(view, service, task)))
+    {
         return Progress::Done(failures.first_at);
     }
     // Each slot has one attempt. If it ended, the restart policy decides what follows.
-    if let Some(ended) = attempts(service, slot).find(|t| t.status.state.ended_by_itself()) {
+    if let Some(ended) = attempts(service, slot)
+        .find(|t| t.status.state.ended_by_itself() && !(current.is_some() && may_try_again(view, service, t)))
+    {
         return Progress::Done(first_restart(view, service, slot).unwrap_or(Timestamp(i64::MAX)).min(ended.status.at));
     }
     match current.map(|t| due(service, t)) {
@@ -322,7 +326,9 @@ fn failure<'a>(
     // Compose takes an exit with 0 for the end of the work, Swarm for a failure.
     let is_excused = |t: &Task| has_ended_well(service, t) && is_deployed(view, service);
     attempts(service, slot).find_map(|task| {
-        if (has_ended_early(task, monitor) && !is_excused(task)) || task.early_failures(monitor).is_some() {
+        let has_failed =
+            (has_ended_early(task, monitor) && !is_excused(task)) || task.early_failures(monitor).is_some();
+        if has_failed && !may_try_again(view, service, task) {
             Some((task, format!("failure or early termination of task {}", task.id)))
         } else if is_awaited(task) && !task.is_ready() && due(service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))

@@ -54,7 +54,7 @@ pub(super) fn of_new(spec: &ServiceSpec) -> Vec<FieldChange> {
     changes.0
 }
 
-pub(super) fn changes(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Vec<FieldChange> {
+pub fn changes(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Vec<FieldChange> {
     let mut changes = Changes::default();
     if old == new {
         return changes.0;

@@ -1,7 +1,7 @@
 //! The plan of a deploy. `fields` compares specs; `rehearsal` runs the leader's own decisions on a scratch store,
 //! so the tasks and nodes of a plan are those of the deploy.
 
-mod fields;
+pub mod fields;
 mod moves;
 mod rehearsal;
 

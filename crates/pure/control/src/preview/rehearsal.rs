@@ -150,8 +150,12 @@ impl Rehearsal<'_> {
     fn obey(&mut self) -> bool {
         let view = self.store.view();
         let mut reports = Vec::new();
+        let mut changes = crate::volumes::assumed_answers(&view);
         for task in std::mem::take(&mut self.changed).iter().filter_map(|id| view.task(id)) {
             let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id)) else { continue };
+            if task.is_on_probation {
+                changes.push(Change::EndProbation { task_id: task.id.clone() });
+            }
             let state = task.desired_state.min(TaskState::Shutdown);
             if task.status.state < TaskState::Assigned || task.status.state.is_terminal() || task.status.state >= state
             {
@@ -164,7 +168,6 @@ impl Rehearsal<'_> {
             let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
             reports.push(TaskReport { task_id: task.id.clone(), status });
         }
-        let mut changes = crate::volumes::assumed_answers(&view);
         changes.extend((!reports.is_empty()).then_some(Change::SetTaskStatus(reports)));
         !changes.is_empty() && self.apply(changes)
     }

@@ -231,6 +231,7 @@ fn begin(plan: &mut Plan, service: &Service, Choice { task, to, sentence }: &Cho
     });
     plan.note(service, Feature::Placement, sentence);
     plan.push(Change::CreateTask(Box::new(NewTask {
+        is_on_probation: false,
         id: successor,
         service_id: service.id.clone(),
         spec_version: service.spec_version,

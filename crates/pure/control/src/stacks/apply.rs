@@ -53,6 +53,9 @@ pub(super) fn step(
         if let Some(failure) = watch.failure(view, service, &health, now) {
             return Next::Fail(failure);
         }
+        if let Some((_, given_up_at)) = super::health::with_broken_check(view, service) {
+            plan.wake(given_up_at);
+        }
         if let Some(deadline) = health.deadline(service, since) {
             plan.wake(deadline);
         }
@@ -69,7 +72,11 @@ pub(super) fn step(
     }
     let is_done = |service: &Service, plan: &mut Plan| {
         let health = Health::of(view, service);
-        if is_migration(service) { health.meets(Condition::Completed) } else { health.has_lasted(plan, service) }
+        if is_migration(service) {
+            health.meets(Condition::Completed)
+        } else {
+            health.has_lasted(plan, service) && super::proof::is_proven(plan, view, service, health.all_run_since)
+        }
     };
     if !content.services.keys().filter_map(|name| as_wanted(name)).all(|service| is_done(service, plan)) {
         return Next::Wait;

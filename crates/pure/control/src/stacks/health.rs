@@ -7,16 +7,21 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::automation::canary::Canary;
+use skep_model::check::CheckFailure;
 use skep_model::node::{Node, NodeState};
+use skep_model::pod_status::Failures;
 use skep_model::service::{FailureAction, Mode, Service, UpdateState};
 use skep_model::stack::{Condition, Failure, Gate, Revision};
-use skep_model::task::{Task, TaskState};
+use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
 use skep_model::time::in_words;
+use skep_model::verdict::ProofState;
 use skep_store::{SlotKey, View};
 
+use super::dependencies::{dependencies_ready_at, may_try_again};
 use super::lookup::service_of;
 use crate::census::{
-    Gap, NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, monitor, patience,
+    Gap, NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, is_retried, monitor, patience,
+    start_allowance,
 };
 use crate::plan::Plan;
 
@@ -181,12 +186,25 @@ impl Watch {
                 reason: format!("{name} {what}"),
             })
         };
+        if let Some(ProofState::Failed { reason, task }) = super::proof::proof(view, service) {
+            let task = task.as_ref().and_then(|id| view.task(id)).map(Arc::as_ref);
+            return fail(task, format!("does not serve its visitors. {}", reason.trim_end_matches('.')));
+        }
+        if let Some((task, given_up_at)) = with_broken_check(view, service)
+            && given_up_at <= now
+            && let Some(check) = &task.status.check
+        {
+            return fail(Some(task), format!("cannot become healthy, because {check}"));
+        }
         if self.is_migration {
-            let is_open = |task: &&Task| task.status.state != TaskState::Complete && task.node_id.is_some();
+            let is_open = |task: &&Task| {
+                task.status.state != TaskState::Complete && task.node_id.is_some() && !is_retried(view, service, task)
+            };
             if let Some(task) = tasks().filter(is_open).find(|task| !task.is_live() || view.is_lost(task)) {
                 return fail(Some(task), how_it_ended(task));
             }
-        } else if let Some(task) = self.failed_attempt(service, health, &slots) {
+        }
+        if let Some(task) = self.failed_attempt(view, service, health, &slots) {
             return fail(Some(task), how_it_ended(task));
         }
         let unready = || tasks().filter(|task| task.is_live()).find(|task| !task.is_ready());
@@ -222,28 +240,44 @@ impl Watch {
     /// Returns the newest failed task, if more slots have failed than the spec allows.
     fn failed_attempt<'a>(
         self,
+        view: &View,
         service: &Service,
         health: &Health,
         slots: &BTreeMap<SlotKey, Vec<&'a Task>>,
     ) -> Option<&'a Task> {
         let config = service.spec.update.unwrap_or_default();
-        let is_early = |task: &Task| has_ended_early(task, monitor(&service.spec));
+        let is_early = |task: &Task| self.is_migration || has_ended_early(task, monitor(&service.spec));
+        let ready_at = LazyCell::new(|| dependencies_ready_at(view, service));
+        let is_excused = |task: &Task, at: Timestamp| Some(at) <= *ready_at && may_try_again(view, service, task);
+        let own_limit = service.spec.task.restart.is_some_and(|policy| policy.max_attempts > 0);
+        let attempts = |task: &Task| match self.is_migration {
+            true if own_limit => usize::MAX,
+            false if !self.is_lenient && !may_try_again(view, service, task) => 1,
+            true | false => ATTEMPTS_WITHOUT_RISK,
+        };
         let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since;
         let failed_in = |tasks: &Vec<&'a Task>| {
             let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
-            let attempts = if self.is_lenient { ATTEMPTS_WITHOUT_RISK } else { 1 };
             let keeps_failing = |task: &&&Task| {
-                let failures =
-                    task.early_failures(monitor(&service.spec)).map_or(0, |failures| failures.count as usize);
-                task.is_live() && task.meta.created_at >= self.since && failures >= attempts
+                let is_too_often = |failures: &Failures| {
+                    failures.count as usize >= attempts(task)
+                        && !is_excused(task, failures.last_at.minus(DEFAULT_RESTART_DELAY))
+                };
+                task.is_live()
+                    && task.meta.created_at >= self.since
+                    && task.early_failures(monitor(&service.spec)).is_some_and(is_too_often)
             };
             if let Some(pod) = tasks.iter().find(keeps_failing) {
                 return Some(*pod);
             }
             // A task that is still wanted after its end has not been looked at by the orchestrator yet.
             let is_given_up = !tasks.iter().any(|task| task.is_wanted() || has_ended_well(service, task));
-            let has_failed = is_given_up || failed.iter().filter(|task| is_early(task)).count() >= attempts;
-            failed.into_iter().max_by_key(|task| task.meta.updated_at).filter(|_| has_failed)
+            let counted =
+                failed.iter().filter(|task| is_early(task) && !is_excused(task, task.meta.updated_at)).count();
+            failed
+                .into_iter()
+                .max_by_key(|task| task.meta.updated_at)
+                .filter(|last| is_given_up || counted >= attempts(last))
         };
         let failed = Vec::from_iter(slots.values().filter_map(failed_in));
         let ratio = failed.len() as f32 / health.wanted.max(1) as f32;
@@ -260,7 +294,7 @@ fn how_it_ended(task: &Task) -> String {
     if let Some(failures) = task.failures_in_place().filter(|_| task.is_live()) {
         return format!("failed: {:.QUOTED_ERROR$}", failures.last);
     }
-    let error = &task.status.error;
+    let error = task.status.cause();
     match task.status.state {
         TaskState::Complete => "exited with code 0, but is meant to keep running".to_owned(),
         TaskState::Failed => format!("failed: {error:.QUOTED_ERROR$}"),
@@ -272,8 +306,21 @@ fn how_it_ended(task: &Task) -> String {
 fn why_it_is_late(waited: Duration, task: Option<&Task>) -> String {
     let late = format!("was not healthy within {}", in_words(waited));
     match task.map(|task| &task.status) {
+        Some(status) if let Some(check) = &status.check => format!("{late}: {check}"),
+        Some(status) if status.can_serve() => format!("{late}: a task runs, but does not answer"),
         Some(status) if status.error.is_empty() => format!("{late}: a task is still {}", status.state.as_str()),
         Some(status) => format!("{late}: {:.QUOTED_ERROR$}", status.error),
         None => late,
     }
+}
+
+/// Returns a new task whose health check cannot run, and the time at which the deploy gives it up. Until then, its
+/// entrypoint may still install the program.
+pub(super) fn with_broken_check<'a>(view: &'a View, service: &Service) -> Option<(&'a Task, Timestamp)> {
+    const ALLOWANCE: Duration = Duration::from_secs(20);
+    let mut starting =
+        view.tasks_of_service(&service.id).filter(|task| task.is_becoming_healthy() && service.is_current(task));
+    let task =
+        starting.find(|task| task.status.check.as_ref().is_some_and(|check| check.kind == CheckFailure::CannotRun))?;
+    Some((task, task.meta.updated_at.plus(start_allowance(&service.spec, ALLOWANCE))))
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
 use skep_model::service::Service;
-use skep_model::stack::{Content, Origin, Phase, Stack};
+use skep_model::stack::{Content, Origin, Phase, Rollout, Stack};
 use skep_model::task::Task;
 use skep_store::View;
 
 use crate::census::is_migration;
 
-fn stack_of(service: &Service) -> Option<&str> {
+pub(super) fn stack_of(service: &Service) -> Option<&str> {
     service.spec.labels.get(STACK_LABEL).map(String::as_str)
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn service_of<'a>(view: &'a View, stack: &str, name: &str) -> Option<
 
 /// Whether a deploy of the service's stack is under way. The deploy then decides about a rollback, not the service.
 pub(crate) fn is_rolling_out(view: &View, service: &Service) -> bool {
-    stack_of(service).and_then(|stack| view.get::<Stack>(stack)).is_some_and(|stack| stack.status.rollout.is_some())
+    rollout_of(view, service).is_some()
 }
 
 /// Whether the service is as a deploy has written it, so that Compose's rules hold for it and not Swarm's.
@@ -78,4 +78,8 @@ pub(crate) fn in_order(content: &Content) -> Vec<&str> {
     // The loader refuses cycles. This only keeps the list whole.
     ordered.extend((0..names.len()).filter(|position| closed_gates[*position] > 0));
     ordered.into_iter().map(|position| names[position]).collect()
+}
+
+pub(crate) fn rollout_of<'a>(view: &'a View, service: &Service) -> Option<&'a Rollout> {
+    view.get::<Stack>(stack_of(service)?)?.status.rollout.as_ref()
 }

@@ -12,11 +12,13 @@
 
 mod apply;
 mod data;
+mod dependencies;
 mod health;
 pub(crate) mod images;
 mod leftovers;
 mod lookup;
 mod progress;
+mod proof;
 mod rollback;
 mod sweep;
 #[cfg(test)]
@@ -30,11 +32,15 @@ use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
 pub(crate) use self::data::stop_other_releases;
+pub use self::dependencies::is_forgiven;
+pub(crate) use self::dependencies::{dependencies_ready_at, may_try_again, restarted_dependencies};
 pub use self::health::is_healthy;
 use self::images::Readiness;
 pub use self::images::{ImageOrders, images_in_use, kept_images};
-pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, service_of};
+pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
+pub use self::proof::proof;
+pub(crate) use self::proof::{needs_probation, release_of};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::faults::Part;

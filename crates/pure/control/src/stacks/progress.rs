@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use skep_model::Timestamp;
 use skep_model::service::Mode;
 use skep_model::stack::{Condition, Outcome, Phase, Revision, Stack, StackService};
+use skep_model::verdict::ProofState;
 use skep_store::View;
 
 use super::apply::closed_gates;
@@ -85,7 +86,11 @@ fn of_revision(view: &View, goal: &Revision, now: Timestamp, keeps_jobs: bool) -
         let is_migration = entry.spec.mode.is_job() && goal.content.is_migration(name);
         let step = match health.meets(if is_migration { Condition::Completed } else { Condition::Healthy }) {
             false => Step::Starting,
+            true if matches!(super::proof::proof(view, service), Some(ProofState::Pending(reason)) if !reason.is_empty()) => {
+                Step::Starting
+            }
             true if health.all_run_since.plus(monitor(&service.spec)) > now => Step::Monitored,
+            true if super::proof::is_proving(view, service) => Step::Monitored,
             true => Step::Done,
         };
         rows.push(ServiceProgress { name: name.to_owned(), step, ready: health.ready, wanted: health.wanted });

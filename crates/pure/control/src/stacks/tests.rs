@@ -191,6 +191,8 @@ fn a_failure_of_the_last_service_takes_the_whole_stack_back_and_keeps_its_old_ta
     next.services.extend([service("added", "ok", &[])]);
     world.begin(next);
     assert!(world.named("added").is_some(), "its last lines can still be read");
+    // It may exit for a while, because its dependency has just been replaced.
+    world.pass(MINUTE);
     let outcome = world.finish();
     assert!(matches!(&outcome, Outcome::TakenBack { failure, .. } if failure.service == "web"), "{outcome:?}");
     assert_eq!([world.image("api"), world.image("web")], ["api", "web"]);

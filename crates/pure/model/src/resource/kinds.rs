@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, EndedSession, SessionKey, Token};
-use crate::alerts::SentAlerts;
+use crate::alerts::{SentAlerts, Silence};
 use crate::anywhere::TunnelKeys;
 use crate::automation::AutomationRecord;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, Protection, Recovery, ReleaseBackup, RunStatus};
@@ -23,6 +23,7 @@ use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::{Revision, Stack, StackStatus};
+use crate::verdict::SiteVerdict;
 use crate::volume::claims::VolumeClaim;
 use crate::volume::history::DataHistory;
 use crate::volume::{HostVolumes, Volume, VolumeStatus};
@@ -122,6 +123,8 @@ kinds! {
     "protection": spec Protection, status (), format 3;
     "recovery": spec Recovery, status (), format 3;
     "release-backup": spec ReleaseBackup, status (), format 3;
+    "verdict": spec SiteVerdict, status (), format 3;
+    "silence": spec Silence, status (), format 3;
 }
 
 impl crate::backup::TargetSlot {

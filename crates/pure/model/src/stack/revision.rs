@@ -95,6 +95,9 @@ pub struct StackService {
     pub declared_image: String,
     /// The replicas in the file. A count from `docker service scale` stays while this stays.
     pub declared_replicas: Option<u64>,
+    /// See [`super::ServiceWish::has_no_restart`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_restart: bool,
 }
 
 /// A dependency that must be met before a service's spec is written. It has no effect between deploys.

@@ -37,6 +37,8 @@ pub struct ServiceWish {
     pub built: Option<Built>,
     /// The file chose the order of updates. Otherwise it is chosen when the spec is complete.
     pub has_own_order: bool,
+    /// The file names no restart policy, so the service may be a one-shot that must not be repeated.
+    pub has_no_restart: bool,
     /// The file chose the order of rollbacks. Otherwise it is that of updates.
     pub has_own_rollback_order: bool,
     /// Names of secrets, each with its place in the container.

@@ -54,6 +54,10 @@ pub fn unkept_folder(container: &ContainerSpec) -> Option<&'static str> {
     mounts(container).next().is_none().then_some(server.folder)
 }
 
+pub fn is_server(container: &ContainerSpec) -> bool {
+    server(container).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

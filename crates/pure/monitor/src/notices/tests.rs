@@ -84,3 +84,11 @@ fn a_channel_that_was_switched_off_is_not_failing() {
     manager.run(2..3, &["a"], false);
     assert!(manager.notifier.failing_channels().is_empty());
 }
+
+#[test]
+fn alerts_that_follow_each_other_start_and_end_in_one_message() {
+    let mut manager = Manager::new();
+    let steps: [(_, &[&str]); 4] = [(0..1, &["node"]), (1..9, &["node", "site"]), (9..14, &["site"]), (14..30, &[])];
+    let messages = steps.map(|(seconds, problems)| manager.run(seconds, problems, true)).concat();
+    assert_eq!(messages, ["2+node", "2+site", "15-node", "15-site"]);
+}

@@ -7,19 +7,21 @@ use skep_control::census::{Census, Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
 use skep_model::backup::ReleaseBackup;
+use skep_model::check::CheckFailure;
 use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
 use skep_model::stack::{Content, Outcome, Phase, Stack};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::verdict::ProofState;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
-use crate::services::{last_failure, service_row};
+use crate::services::service_row;
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -37,7 +39,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         let outcome = health("interrupted", Tone::Warning, format!("Revision {number} of {name} was removed."));
         return ended(number, Vec::new(), DeployEnd { outcome, exit_code: UNKNOWN, notes: Vec::new() });
     };
-    let state = of_watched_revision(&stack, number);
+    let mut state = of_watched_revision(&stack, number);
     let rollout = stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number);
     let outcome = match stack.status.ended.get(&number) {
         Some(ended) => &ended.outcome,
@@ -71,6 +73,17 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         }
     };
     let (exit_code, notes) = match outcome {
+        Outcome::Deployed if number == stack.spec.wanted => {
+            let (is_down, notes) = unserved(view, name);
+            if is_down {
+                state = health(
+                    "down",
+                    Tone::Bad,
+                    format!("Revision {number} of {name} runs, but visitors are still not served."),
+                );
+            }
+            (if is_down { NOT_HEALTHY } else { DEPLOYED }, notes)
+        }
         Outcome::Deployed => (DEPLOYED, Vec::new()),
         Outcome::TakenBack { migrations, .. } => {
             let note = |service| format!("{service} has run, and its changes to the data stay.");
@@ -84,6 +97,25 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Superseded | Outcome::Interrupted => (UNKNOWN, Vec::new()),
     };
     ended(number, final_rows(view, &kept.spec.content, outcome), DeployEnd { outcome: state, exit_code, notes })
+}
+
+/// Returns whether a route of the stack is down, and a sentence for each service with a fault. A published port that
+/// was never open fails no deploy, as under Compose.
+fn unserved(view: &View, stack: &str) -> (bool, Vec<String>) {
+    let (mut is_down, mut notes) = (false, Vec::new());
+    for service in view.services_of(stack) {
+        let Some(verdict) = view.verdict(&service.id) else { continue };
+        let stayed_down =
+            verdict.outage().is_some() && verdict.release.as_ref().is_some_and(|release| release.was_down);
+        is_down |= stayed_down && (verdict.has_served || skep_routes::selection::may_have_routes(&service.spec));
+        notes.extend(
+            verdict
+                .fault
+                .as_ref()
+                .map(|fault| format!("{}: {} {}", service.spec.name, fault.says, fault.advice).trim_end().to_owned()),
+        );
+    }
+    (is_down, notes)
 }
 
 fn ended(revision: u64, services: Vec<ProgressRow>, end: DeployEnd) -> DeployProgress {
@@ -105,7 +137,7 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         }
         Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
         Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
-        Step::Starting if age >= STUCK_START => {
+        Step::Starting if age >= STUCK_START && live.is_none_or(|live| !has_known_fault(view, live)) => {
             let advice = live.map(|live| deadline_advice(stack, live)).unwrap_or_default();
             ("starting", Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
         }
@@ -142,6 +174,15 @@ fn remark_when_done(view: &View, service: &Service) -> &'static str {
         }
         _ => "",
     }
+}
+
+/// Whether the deploy gives the service up before its deadline.
+fn has_known_fault(view: &View, service: &Service) -> bool {
+    let cannot_be_checked = view.tasks_of_service(&service.id).any(|task| {
+        task.is_live() && task.status.check.as_ref().is_some_and(|check| check.kind == CheckFailure::CannotRun)
+    });
+    cannot_be_checked
+        || matches!(skep_control::stacks::proof(view, service), Some(ProofState::Pending(reason)) if !reason.is_empty())
 }
 
 fn deadline_advice(stack: &str, service: &Service) -> String {
@@ -230,7 +271,10 @@ pub fn failure(
     let report = FailureReport {
         service: failure.service.clone(),
         reason: stopped(&failure.reason),
-        findings: found.filter_map(|finding| for_report(finding, task.is_some())).collect(),
+        findings: found
+            .filter(|finding| !failure.reason.contains(finding.says.trim_end_matches('.')))
+            .filter_map(|finding| for_report(finding, task.is_some()))
+            .collect(),
         task: task.unwrap_or_default(),
         ..FailureReport::default()
     };
@@ -252,24 +296,21 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
     if stack.as_ref().is_some_and(|stack| stack.spec.is_busy(stack.status)) {
         return None;
     }
-    let deployed_at = stack.and_then(|stack| stack.status.ended.values().map(|ended| ended.at).max());
     let (mut faults, mut warnings) = (Vec::new(), Vec::new());
     for service in view.services_of(name) {
         warnings.extend(Gap::of(view, service).map(|gap| format!("{}: {gap}", service.spec.name)));
         if !is_healthy(view, service) {
             let explained = skep_control::explain_tasks(view, service, now);
-            let reason = explained.findings.first().map_or("", |finding| &finding.says);
+            let reason = explained.cause().map_or("", |position| &explained.findings[position].says);
             faults.push(format!("{} {reason}", explained.summary).trim_end().to_owned());
             continue;
         }
         // A task that keeps crashing is healthy between two crashes, and so is one whose successor finds no node.
         let row = service_row(view, service, None, now);
         if row.failing {
-            // The last deploy has accepted the failures before its end, such as exits until a database answered.
-            let has_failed_since = last_failure(view, service).map(|(at, ..)| at) > deployed_at;
-            let has_obstacle = !findings(view, &row.name, now).is_empty();
-            let notes = if has_failed_since || has_obstacle { &mut faults } else { &mut warnings };
-            notes.push(format!("{}: {}", row.name, row.health.summary));
+            faults.push(format!("{}: {}", row.name, row.health.summary));
+        } else if let Some(fault) = view.verdict(&service.id).and_then(|verdict| verdict.fault.as_ref()) {
+            warnings.push(format!("{}: {}", row.name, fault.says));
         }
     }
     let (outcome, exit_code) = match faults.is_empty() {

@@ -206,6 +206,7 @@ fn task_of(service: &Service, spec: Arc<TaskSpec>, new: &NewTask, meta: Meta) ->
         replaces: new.replaces.clone(),
         ran_since: None,
         deletion_grace: None,
+        is_on_probation: new.is_on_probation,
         job_iteration: service.job_iteration(),
         generic: new.generic.clone(),
     }

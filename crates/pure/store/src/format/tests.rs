@@ -15,6 +15,8 @@ const RECORDED: &str = include_str!("schema.txt");
 /// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
 /// gets it with the complete assignments after its upgrade.
 const SKIPPABLE: &[&str] = &[
+    // The tasks of an older host reach only healthy tasks.
+    "EndpointRecord.is_becoming_healthy",
     // An older host starts and stops its tasks without these precautions.
     "AssignmentKeys.guards",
     "AssignmentKeys.start_first",

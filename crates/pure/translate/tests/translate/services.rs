@@ -68,13 +68,13 @@ fn restart_decides_the_policy_and_makes_no_job() {
 }
 
 #[test]
-fn an_awaited_service_is_a_job_without_retries_and_conditions_are_gates() {
+fn an_awaited_service_is_a_job_that_is_repeated_only_after_a_failure_and_conditions_are_gates() {
     let translation = stack(
         "services:
            db: { image: db }
            off: { image: a, scale: 0 }
            debug: { image: a, profiles: [debug] }
-           migrate: { image: web, restart: on-failure, depends_on: [db] }
+           migrate: { image: web, restart: always, depends_on: [db] }
            web:
              image: web
              depends_on:
@@ -86,9 +86,9 @@ fn an_awaited_service_is_a_job_without_retries_and_conditions_are_gates() {
     let migrate = spec(&translation, "migrate");
     assert_eq!(
         (migrate.mode, migrate.task.restart.unwrap().condition, migrate.update),
-        (ONE_JOB, RestartCondition::None, None)
+        (ONE_JOB, RestartCondition::OnFailure, None)
     );
-    assert_warns(&translation, "the restart policy of migrate has no effect");
+    assert_warns(&translation, "migrate is restarted only after a failure");
     let gate = |service: &str, condition, restarts| Gate { service: service.into(), condition, restarts };
     assert_eq!(service(&translation, "migrate").gates, [gate("shop_db", Condition::Started, false)]);
     let gates = [gate("shop_db", Condition::Healthy, true), gate("shop_migrate", Condition::Completed, false)];

@@ -15,8 +15,8 @@ use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_cluster::transport::HostsNetwork;
 use skep_engine::container::{
-    ContainerRecord, CreateRequest, HealthStatus, ListOptions, PodPlace, RemoveOptions, Status, StopOptions,
-    TaskExtras, TaskFile, WaitCondition,
+    ContainerRecord, CreateRequest, ListOptions, PodPlace, RemoveOptions, Status, StopOptions, TaskExtras, TaskFile,
+    WaitCondition,
 };
 use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
@@ -443,31 +443,24 @@ impl Executor for EngineExecutor {
     }
 
     async fn watch(&self, container_id: &str, events: mpsc::Sender<TaskEvent>) {
-        let (_, mut happened) = self.engine.events().subscribe(None);
+        let mut changes = self.engine.health_changes(container_id).fuse();
         let wait = self.engine.wait(container_id, WaitCondition::NotRunning);
         tokio::pin!(wait);
-        // The health may have changed before this subscription.
-        if let Some(health) = self.engine.inspect(container_id).ok().and_then(|r| r.state.health.clone())
-            && health.status != HealthStatus::Starting
-        {
-            let _ = events.send(TaskEvent::HealthChanged(health_of(health.status))).await;
-        }
         let outcome = loop {
+            if let Ok(record) = self.engine.inspect(container_id)
+                && let Some(health) = &record.state.health
+                && record.state.status.is_alive()
+            {
+                let _ = events.send(TaskEvent::Checked(records::failed_check(&record))).await;
+                let _ = events.send(TaskEvent::HealthChanged(health_of(health.status))).await;
+            }
             tokio::select! {
                 outcome = &mut wait => break outcome,
-                event = happened.recv() => {
-                    if let Ok(event) = event && !(event.actor_id == container_id && event.action.starts_with("health_status")) {
-                        continue;
-                    }
-                    // It is about this container, or events were missed: read the health from the record.
-                    if let Some(health) = self.engine.inspect(container_id).ok().and_then(|r| r.state.health.clone()) {
-                        let _ = events.send(TaskEvent::HealthChanged(health_of(health.status))).await;
-                    }
-                }
+                Some(()) = changes.next() => {}
             }
         };
         let exit = match (outcome, self.engine.inspect(container_id)) {
-            (_, Ok(record)) => exit_of(&record),
+            (_, Ok(record)) => task_logs::with_failed_exec(&self.engine, container_id, exit_of(&record)).await,
             (Ok(outcome), Err(_)) => Exit { code: i64::from(outcome.exit_code), cause: outcome.error },
             (Err(error), Err(_)) => Exit { code: 137, cause: error.to_string() },
         };

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use skep_agent::pod::{Order, Outcome, PodEvent, PodFacts};
 use skep_agent::spec::pod::{container_name, domain, shares_ipc, shm_bytes};
 use skep_agent::task::{Observation, Started, TaskEvent};
@@ -91,9 +92,13 @@ impl Pods {
     /// Sends the pod's facts now and after each change, until its containers are removed.
     pub(super) async fn watch(&self, task: &Task, events: mpsc::Sender<TaskEvent>) {
         let (_, mut happened) = self.0.events().subscribe(None);
+        let checked = self.records(task).into_iter().flatten().map(|record| self.0.health_changes(record.id.as_str()));
+        let mut checks = futures_util::stream::select_all(checked);
         let mut sent = None;
         loop {
             let records = self.records(task);
+            let failed = records.iter().flatten().find_map(|record| super::records::failed_check(record));
+            let _ = events.send(TaskEvent::Checked(failed)).await;
             let facts = self.facts(&records);
 
             if sent.replace(facts.clone()).as_ref() != Some(&facts) {
@@ -103,7 +108,12 @@ impl Pods {
                 return;
             }
             // An error means that events were missed.
-            while let Ok(event) = happened.recv().await {
+            loop {
+                let event = tokio::select! {
+                    event = happened.recv() => event,
+                    Some(()) = checks.next() => break,
+                };
+                let Ok(event) = event else { break };
                 let is_of_pod = records.iter().flatten().any(|record| record.id.as_str() == event.actor_id);
                 if is_of_pod && !event.action.starts_with("exec_") {
                     break;

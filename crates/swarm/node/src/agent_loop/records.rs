@@ -7,6 +7,7 @@ use skep_agent::pod::{Process, RunFacts};
 use skep_agent::task::{ContainerFacts, Exit, Health, Started};
 use skep_engine::container::{ContainerRecord, HealthStatus, Status};
 use skep_model::NetworkId;
+use skep_model::check::FailedCheck;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::task_error::OOM_KILLED;
 
@@ -106,4 +107,14 @@ fn host_ports(record: &ContainerRecord) -> Vec<PortConfig> {
             host_ip: None,
         })
         .collect()
+}
+
+/// Returns the last result of a running container that is not healthy.
+pub(super) fn failed_check(record: &ContainerRecord) -> Option<FailedCheck> {
+    let health = record
+        .state
+        .health
+        .as_ref()
+        .filter(|health| health.status != HealthStatus::Healthy && record.state.status.is_alive())?;
+    health.log.last().and_then(|probe| FailedCheck::of(probe.exit_code, &probe.output))
 }

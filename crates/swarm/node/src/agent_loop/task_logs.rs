@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use skep_agent::spec::LABEL_SERVICE_ID;
+use skep_agent::task::Exit;
 use skep_cluster::message::LogRequest;
 use skep_engine::Engine;
 use skep_engine::container::{ContainerRecord, LogsRequest, StdStream};
@@ -83,4 +84,18 @@ fn in_order(logs: Vec<LogLines>) -> LogLines {
         Some((logs[oldest].next().await?, logs))
     });
     merged.boxed()
+}
+
+/// Adds the reason why the init process could not run the command, which only the log has.
+pub(super) async fn with_failed_exec(engine: &Engine, container_id: &str, mut exit: Exit) -> Exit {
+    let last = LogsRequest { stdout: true, stderr: true, follow: false, tail: Some(1), since: None, until: None };
+    if matches!(exit.code, 126 | 127)
+        && exit.cause.is_empty()
+        && let Ok(mut lines) = engine.logs(container_id, last).await
+        && let Some(Ok(line)) = lines.next().await
+        && line.data.starts_with(b"init: cannot run ")
+    {
+        exit.cause = format!("{:.300}", skep_model::text::plain(String::from_utf8_lossy(&line.data).trim_end()));
+    }
+    exit
 }

@@ -54,10 +54,16 @@ impl DiskKeeper {
     async fn watch(self: Arc<Self>) {
         let images = self.engine.images();
         let mut rests_until = Instant::now();
+        let mut trims_logs_at = Instant::now();
         loop {
             let space = images.space();
             // A node does not close while a clean-up could still help.
             let is_closing = space.is_nearly_full(false) && !self.report.is_nearly_full();
+            if is_closing || Instant::now() >= trims_logs_at {
+                trims_logs_at = Instant::now() + std::time::Duration::from_hours(1);
+                let engine = self.engine.clone();
+                skep_os::blocking(move || engine.trim_task_logs()).await;
+            }
             if space.to_free(0) > 0 && (is_closing || Instant::now() >= rests_until) {
                 self.clean(0).await;
                 if images.space().to_free(0) > 0 {

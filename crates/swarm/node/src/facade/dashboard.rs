@@ -81,7 +81,13 @@ impl Node {
     /// Writes what a loop of this manager has found out. Nobody asked for it, so it has no line in the audit log.
     #[boxed]
     pub async fn write_status(&self, change: Change) -> skep_cluster::Result<()> {
-        self.inner.manager()?.settle(Batch::new(now(), vec![change])).await.map(drop)
+        self.write_statuses(vec![change]).await
+    }
+
+    /// Writes all changes, or none.
+    #[boxed]
+    pub async fn write_statuses(&self, changes: Vec<Change>) -> skep_cluster::Result<()> {
+        self.inner.manager()?.settle(Batch::new(now(), changes)).await.map(drop)
     }
 
     /// Name, start and end of the certificates whose end would break something.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use skep_model::explain::Listener;
+use skep_net::Listeners;
+use skep_net::link::Namespace;
 
 /// Most listeners that are reported for one container.
 const MAX_LISTENERS: usize = 4096;
@@ -23,6 +25,21 @@ pub(super) fn of_process(pid: i32) -> Option<Vec<Listener>> {
         listeners.extend(parse(&read(&format!("{table}6")).unwrap_or_default(), is_udp));
     }
     Some(listeners.into_iter().take(MAX_LISTENERS).collect())
+}
+
+/// The same for TCP alone. It asks by netlink if it can, because each read of a table walks all sockets of the host.
+pub(super) fn of_tcp(pid: i32) -> Option<Vec<Listener>> {
+    let listed = Namespace::open(format!("/proc/{pid}/ns/net").as_ref())
+        .and_then(|namespace| Listeners::open(&namespace)?.list());
+    let Ok(addresses) = listed else {
+        return Some(of_process(pid)?.into_iter().filter(|listener| !listener.is_udp).collect());
+    };
+    let listeners = addresses.into_iter().filter(|address| address.ip() != RESOLVER).map(|address| Listener {
+        port: address.port(),
+        is_udp: false,
+        is_loopback: address.ip().to_canonical().is_loopback(),
+    });
+    Some(listeners.take(MAX_LISTENERS).collect())
 }
 
 fn parse(table: &str, is_udp: bool) -> Vec<Listener> {

@@ -27,6 +27,7 @@ mod stacks;
 mod surveys;
 mod swarm;
 mod tasks;
+mod visits;
 mod volumes;
 
 use std::sync::Arc;
@@ -110,7 +111,11 @@ impl Node {
     }
 
     pub fn audit(&self) -> AuditLog {
-        AuditLog::new(&self.inner.config.data_root)
+        AuditLog::new(&self.inner.config.data_root, self.happenings().clone())
+    }
+
+    pub fn happenings(&self) -> &crate::happenings::Happenings {
+        &self.inner.events.happenings
     }
 
     pub fn engine(&self) -> &Engine {

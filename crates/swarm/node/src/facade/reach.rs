@@ -102,8 +102,8 @@ fn find<'v>(view: &'v View, reference: &str, tasks: bool) -> Result<Option<&'v A
         let (name, place) = reference.split_once('.').unwrap_or_default();
         let node = || Some(SlotKey::Node(view.find_node(place).ok()?.id.clone()));
         let slot = place.parse().ok().map(SlotKey::Slot).or_else(node).zip(view.find_service(name).ok());
-        // The containers of a pod run before their task does.
-        let runs = |t: &&Arc<Task>| t.is_live() && (t.status.state == TaskState::Running || t.status.pod.is_some());
+        // A container that is not healthy yet runs before its task does, and so do those of a pod.
+        let runs = |t: &&Arc<Task>| t.is_live() && (t.status.state >= TaskState::Starting || t.status.pod.is_some());
         return Ok(slot.and_then(|(slot, service)| {
             view.tasks_of_slot(&service.id, &slot).filter(runs).max_by_key(|t| (t.status.state, t.meta.created_at))
         }));

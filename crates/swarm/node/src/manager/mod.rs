@@ -109,7 +109,7 @@ impl ManagerConfig {
             runtimes: config.runtimes.clone(),
             format: config.format,
             events: events.clone(),
-            audit: AuditLog::new(&config.data_root),
+            audit: AuditLog::new(&config.data_root, events.happenings.clone()),
             loops: config.loops.clone(),
             gossip: gossip.clone(),
             proxy,

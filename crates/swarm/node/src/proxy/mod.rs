@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::load::RequestLoad;
+use skep_model::usage::RequestCounts;
 use skep_net::ProxySockets;
 use skep_os::companion::{Companion, Sockets};
 use skep_os::locked;
@@ -120,9 +121,13 @@ impl HostProxy {
     }
 
     fn ask(&self, question: &Question) -> Status {
+        self.try_to_ask(question).unwrap_or_default()
+    }
+
+    fn try_to_ask(&self, question: &Question) -> Option<Status> {
         let question = skep_store::messagepack::encode(question);
         let answer = self.sockets.process().zip(question.ok()).and_then(|(process, question)| process.ask(question));
-        answer.and_then(|answer| skep_store::messagepack::decode(&answer).ok()).unwrap_or_default()
+        answer.and_then(|answer| skep_store::messagepack::decode(&answer).ok())
     }
 
     /// See [`AssignmentSet::proxy_ports`].
@@ -133,6 +138,21 @@ impl HostProxy {
     /// See [`skep_proxy::Proxy::counts`].
     pub(crate) fn counts(&self) -> Vec<RouterCounts> {
         self.status("", true).counts
+    }
+
+    /// Returns the totals by router and the ports that the proxy lacks, unless it does not answer.
+    pub(crate) fn totals(&self) -> Option<(BTreeMap<String, RequestCounts>, Vec<u16>)> {
+        let status = self.try_to_ask(&Question { wants_counts: true, ..Question::default() })?;
+        let mut totals = BTreeMap::<String, RequestCounts>::new();
+        for row in &status.counts {
+            totals.entry(row.router.clone()).or_default().add(row.judged());
+        }
+        let left = self.ports().into_iter().filter(|(_, owner)| owner.is_some()).map(|(port, _)| port);
+        Some((totals, status.failures.iter().map(|(address, _)| address.port()).chain(left).collect()))
+    }
+
+    pub(crate) fn way_to_tasks(&self) -> Arc<dyn skep_proxy::Sockets> {
+        Arc::new(process::NetSockets(self.sockets.clone()))
     }
 
     /// Says who has the ports that the proxy would take.

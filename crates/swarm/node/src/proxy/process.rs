@@ -60,7 +60,7 @@ pub(super) struct Status {
     pub(super) loads: BTreeMap<String, RequestLoad>,
 }
 
-struct NetSockets(Arc<ProxySockets>);
+pub(super) struct NetSockets(pub(super) Arc<ProxySockets>);
 
 impl Sockets for NetSockets {
     fn to_overlay(&self, address: SocketAddrV4) -> io::Result<(OwnedFd, SocketAddrV4)> {

@@ -81,7 +81,7 @@ impl World {
                 }
                 let observer = self.observer(host);
                 observer.sampler.answered(answering);
-                observer.metrics.expire(seconds);
+                observer.metrics.end_round(&view, seconds);
                 self.plan_alerts(host, Duration::ZERO);
             }
         }

@@ -85,6 +85,7 @@ impl Small {
 
     fn task(&mut self, bits: u128, restart: bool) -> (Arc<Task>, Vec<Event>) {
         let new = NewTask {
+            is_on_probation: false,
             id: task_id(bits),
             service_id: service_id(),
             spec_version: self.store.read().service(&service_id()).unwrap().spec_version,

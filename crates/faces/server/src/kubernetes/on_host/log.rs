@@ -14,7 +14,6 @@ use skep_os::locked;
 
 use crate::error::Result;
 use crate::state::ServerState;
-use crate::stream::logs::fixed;
 
 const LINES_PER_CHUNK: usize = 256;
 
@@ -36,7 +35,7 @@ pub(super) async fn serve(state: &ServerState, id: String, order: LogOrder) -> R
     let mut begins_line = true;
     let lines = records.map_ok(move |record| {
         let has_time = std::mem::replace(&mut begins_line, record.data.ends_with(b"\n")) && timestamps;
-        if has_time { [fixed(record.time).as_bytes(), b" ", &record.data].concat().into() } else { record.data }
+        if has_time { [record.time.sortable().as_bytes(), b" ", &record.data].concat().into() } else { record.data }
     });
     let start = (lines.ready_chunks(LINES_PER_CHUNK), limit_bytes.unwrap_or(usize::MAX));
     let chunks = stream::try_unfold(start, |(mut lines, allowed)| async move {

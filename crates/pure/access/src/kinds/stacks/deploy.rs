@@ -11,7 +11,7 @@ use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_model::{Labels, NodeId, STACK_LABEL};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::images::Pins;
 use super::present::{Present, replicas};
@@ -71,7 +71,13 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
             members::inherit_volumes(&mut spec, service, &content);
             volumes::add_of_image(&mut spec, &wish.name, &pin.volumes);
             let declared_replicas = replicas(&spec);
-            Ok(StackService { spec, gates: service.gates.clone(), declared_image: pin.declared, declared_replicas })
+            Ok(StackService {
+                spec,
+                gates: service.gates.clone(),
+                declared_image: pin.declared,
+                declared_replicas,
+                has_no_restart: service.has_no_restart,
+            })
         });
         content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);
     }
@@ -81,6 +87,9 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     for (name, entry) in &mut content.services {
         let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
         admitted.map_err(|denied| denied.about("service", name))?;
+        // The mark alone makes no revision of a stack that an earlier release has deployed.
+        let is_unmarked = base.services.get(name).is_some_and(|old| !old.has_no_restart && old.spec == entry.spec);
+        entry.has_no_restart &= request.view.format() >= Format::THIRD && !is_unmarked;
     }
     clashes::check(request, &present, &content)?;
     super::writers::check(request.view, &present, &content)?;

@@ -155,6 +155,8 @@ impl<'a> Present<'a> {
         };
         let gates = entries.first().into_iter().flat_map(|entry| &entry.gates);
         let gates = gates.filter(|gate| self.live.contains_key(gate.service.as_str())).cloned().collect();
-        StackService { spec: spec.clone(), gates, declared_image, declared_replicas }
+        let has_no_restart =
+            entries.first().is_some_and(|entry| entry.has_no_restart && entry.spec.task.restart == spec.task.restart);
+        StackService { spec: spec.clone(), gates, declared_image, declared_replicas, has_no_restart }
     }
 }

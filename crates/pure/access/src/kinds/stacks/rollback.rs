@@ -64,6 +64,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         admitted.map_err(|denied| denied.about(&format!("revision {} of the service", target.number), name))?;
     }
     clashes::check(request, &present, &content)?;
+    content.services.values().try_for_each(|entry| crate::kinds::domains::check(request.view, &entry.spec))?;
     data::check_mounts(request, &present, &wish.consent, &content, &mut effects)?;
     reruns::decide(&present, &mut content, Jobs::Keep);
 

@@ -8,6 +8,7 @@ use skep_model::pod_status::PodStatus;
 use skep_model::task::{RestartCondition, TaskState};
 
 use super::{Phase, TaskMachine};
+use crate::observation::Health;
 use crate::pod::{PodEvent, backoff, policy_in_place};
 use crate::task::{Effect, earlier};
 
@@ -38,7 +39,14 @@ impl TaskMachine {
         earlier(pod.wake_at(), self.pacing.is_holding_back.then(|| self.pacing.last_report.plus(REPORT_PAUSE)))
     }
 
-    pub(super) fn pod_event(&mut self, event: PodEvent, now: Timestamp) {
+    pub(super) fn pod_event(&mut self, mut event: PodEvent, now: Timestamp) {
+        if let PodEvent::Facts(facts) = &mut event
+            && self.survives_check()
+            && let Some(main) = facts.containers.first_mut()
+            && let crate::pod::Process::Running { health: Some(health @ Health::Unhealthy), .. } = &mut main.process
+        {
+            *health = Health::Healthy;
+        }
         if let Some(pod) = &mut self.pod {
             pod.handle(event, self.task.status.pod.as_deref(), now);
         }
@@ -80,7 +88,7 @@ impl TaskMachine {
             self.runs(now, out);
         } else if self.task.status.pod.as_deref() != Some(&status) && !state.is_terminal() {
             let last = self.pacing.last_report;
-            let is_urgent = self.task.can_serve() && !status.is_serving;
+            let is_urgent = self.task.status.can_serve() && !status.is_serving;
             // A clock that was set back must not hold reports for long.
             if (last..last.plus(REPORT_PAUSE)).contains(&now) && !is_urgent {
                 self.pacing.is_holding_back = true;

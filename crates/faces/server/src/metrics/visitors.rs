@@ -1,0 +1,36 @@
+//! The metrics of routes, and the states of services. Every manager reports all of them.
+
+use skep_model::usage::RequestCounts;
+use skep_os::locked;
+
+use super::Page;
+use super::services::labels;
+use crate::state::ServerState;
+
+type Field = fn(RequestCounts) -> f64;
+
+const COUNTERS: [(&str, Field); 4] = [
+    ("skep_route_requests_total", |counts| counts.requests),
+    ("skep_route_errors_total", |counts| counts.errors),
+    ("skep_route_slow_requests_total", |counts| counts.slow),
+    ("skep_route_request_seconds_total", |counts| counts.seconds),
+];
+
+impl Page {
+    pub(super) fn visitors(&mut self, state: &ServerState) {
+        let Ok(view) = state.node().view() else { return };
+        self.declare("skep_service_state", "gauge");
+        for (service, row) in skep_monitor::overview::service_rows(&view, skep_os::clock::now()) {
+            let [name, stack] = labels(service);
+            self.sample("skep_service_state", &[name, stack, ("state", &row.health.state)], 1);
+        }
+        let metrics = locked(&state.observer().metrics);
+        for (metric, field) in COUNTERS {
+            self.declare(metric, "counter");
+            for (id, route, counts) in metrics.traffic.totals() {
+                let Some([name, stack]) = view.service(id).map(|service| labels(service)) else { continue };
+                self.sample(metric, &[name, stack, ("route", route)], field(counts));
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Makes a release wait for the verdict of [`crate::visits`]: its new tasks are on probation, and its deploy ends only
+//! when they answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_model::service::Service;
+use skep_model::stack::Phase;
+use skep_model::task::Task;
+use skep_model::verdict::ProofState;
+use skep_model::{TaskId, Timestamp};
+use skep_store::View;
+
+use super::lookup::{is_going_back, rollout_of, stack_of};
+use crate::census::patience;
+use crate::plan::Plan;
+
+/// Time for which a deploy waits for the first word on a service. It goes on without one, so that a fault of the
+/// checks blocks no deploy.
+const FIRST_WORD: Duration = Duration::from_secs(10);
+
+/// Returns the time at which the service's deploy or canary began, while that is under way. A rollback is none.
+pub(crate) fn release_of(view: &View, service: &Service) -> Option<Timestamp> {
+    let Some(rollout) = rollout_of(view, service) else {
+        return view.holding_trial(service).map(|trial| trial.started_at);
+    };
+    let wanted = view.revision(stack_of(service)?, rollout.revision)?.content.services.get(&service.spec.name)?;
+    let is_written = rollout.phase == Phase::Applying && wanted.spec == service.spec;
+    if is_written && !is_going_back(view, service) { rollout.begun.get(&service.spec.name).copied() } else { None }
+}
+
+/// Returns the verdict on the release that is under way.
+pub fn proof<'a>(view: &'a View, service: &Service) -> Option<&'a ProofState> {
+    let release = view.verdict(&service.id)?.release.as_ref()?;
+    (Some(release.begun) == release_of(view, service)).then_some(&release.state)
+}
+
+pub(super) fn is_proving(view: &View, service: &Service) -> bool {
+    matches!(proof(view, service), Some(ProofState::Pending(_)))
+}
+
+/// Whether a new task must answer the leader before it gets visitors. That needs an old task that serves meanwhile.
+pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&TaskId>) -> bool {
+    let is_served = view.verdict(&service.id).is_some_and(|verdict| verdict.has_served && verdict.outage().is_none());
+    let stays =
+        |task: &Arc<Task>| view.is_up(task) && task.spec_version != service.spec_version && Some(&task.id) != replaced;
+    is_served
+        && view
+            .service(&service.id)
+            .is_some_and(|stored| stored.spec_version == service.spec_version && release_of(view, stored).is_some())
+        && view.tasks_of_service(&service.id).any(stays)
+}
+
+/// Whether the deploy need not wait for the service's verdict any longer. Its tasks have run since `all_run_since`.
+pub(super) fn is_proven(plan: &mut Plan, view: &View, service: &Service, all_run_since: Timestamp) -> bool {
+    let has_routes = skep_routes::selection::may_have_routes(&service.spec) && crate::census::is_visited(view, service);
+    let wait = match proof(view, service) {
+        Some(ProofState::Passed) => return true,
+        Some(ProofState::Failed { .. }) => return false,
+        Some(ProofState::Pending(_)) => patience(&service.spec).saturating_mul(2),
+        None if has_routes && !is_going_back(view, service) => FIRST_WORD,
+        None => return true,
+    };
+    let begun = release_of(view, service).unwrap_or(plan.now());
+    plan.has_come(plan.at_the_latest(all_run_since.max(begun)).plus(wait))
+}

@@ -1,0 +1,320 @@
+//! Gives the verdict on one service, and on its release.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_model::explain::{Finding, Topic};
+use skep_model::service::Service;
+use skep_model::task::Task;
+use skep_model::verdict::{
+    CHECK_LABEL, FaultSeverity, FaultSource, PageAnswer, ProofState, ReleaseProof, SiteFault, SiteVerdict,
+};
+use skep_model::{STACK_LABEL, Timestamp};
+use skep_store::View;
+
+use super::sight::{PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
+use super::sites::Site;
+use super::traffic::Window;
+use crate::census::{Census, start_allowance};
+use crate::explain::probes::{Target, unreachable};
+use crate::explain::ways;
+use crate::explain::words::{hosts, names};
+use crate::stacks::{dependencies_ready_at, is_healthy, rollout_of};
+
+/// Time after which a site whose new tasks do not answer is down.
+const SLOW_START: Duration = Duration::from_secs(15);
+/// Times that a release gets: if its answer is wrong, if it may be warming up, and if it listens on no port yet.
+const WRONG_ANSWER: Duration = Duration::from_secs(10);
+const WARMING_UP: Duration = Duration::from_secs(45);
+const NOT_LISTENING: Duration = Duration::from_mins(3);
+
+pub(super) struct Case<'a> {
+    pub(super) view: &'a View,
+    pub(super) service: &'a Service,
+    pub(super) site: &'a Site,
+    pub(super) before: &'a SiteVerdict,
+    /// The tasks that run.
+    pub(super) tasks: Vec<(&'a Arc<Task>, &'a Sight)>,
+    /// The ports on which no host's proxy can listen.
+    pub(super) closed_ports: &'a [u16],
+    pub(super) release: Option<Timestamp>,
+    /// True if another service waits until this one listens.
+    pub(super) is_awaited: bool,
+    pub(super) now: Timestamp,
+}
+
+fn fault(severity: FaultSeverity, source: FaultSource, finding: &Finding) -> SiteFault {
+    SiteFault { severity, source, says: format!("{:.600}", finding.says), advice: finding.advice.clone() }
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn verdict(&self, window: &mut Window) -> SiteVerdict {
+        let mut verdict = self.before.clone();
+        self.learn(&mut verdict);
+        window.follow(self.release, self.now);
+        verdict.fault = self.fault_of_route().or_else(|| self.fault_of_tasks());
+        let is_unsettled = self.release.is_some() && self.stack_settles_at() > self.now;
+        if verdict.fault.is_some() || self.serving().next().is_none() || is_unsettled {
+            window.discount(if self.release.is_some() { RELEASE_PERIOD * 2 } else { PERIOD }, self.now);
+        } else {
+            verdict.fault = window.fault(&self.service.spec.name, self.before.fault.as_ref(), self.now);
+        }
+        if let Some(begun) = self.release {
+            let known = self.before.release.as_ref().filter(|release| release.begun == begun);
+            let was_down = known.map_or_else(|| self.was_down(), |release| release.was_down);
+            let state = match known.map(|release| &release.state) {
+                Some(failed @ ProofState::Failed { .. }) => failed.clone(),
+                Some(ProofState::Pending(_) | ProofState::Passed) | None => self.prove(begun, window),
+            };
+            let has_failed = matches!(state, ProofState::Failed { .. });
+            if has_failed
+                && let Some(fault) = &mut verdict.fault
+                && !self.serving().any(|(_, sight)| sight.is_well())
+            {
+                fault.severity = FaultSeverity::Down;
+            }
+            let state = if has_failed && was_down { ProofState::Passed } else { state };
+            verdict.release = Some(ReleaseProof { begun, was_down, state });
+        }
+        verdict
+    }
+
+    /// The tasks that get visitors.
+    fn serving(&self) -> impl Iterator<Item = (&'a Arc<Task>, &'a Sight)> {
+        self.tasks.iter().copied().filter(|(task, _)| !task.is_on_probation)
+    }
+
+    /// Records what tasks that are well do. Later ones are held to it.
+    fn learn(&self, verdict: &mut SiteVerdict) {
+        let newest = self.tasks.iter().map(|(task, _)| task.meta.created_at).max();
+        if self.is_awaited
+            && verdict.listens_since < newest
+            && self.tasks.iter().all(|(_, sight)| sight.open_ports().next().is_some())
+        {
+            verdict.listens_since = newest.max(Some(self.now));
+        }
+        let well = self.tasks.iter().filter(|(_, sight)| sight.is_well());
+        let Some((task, sight)) = well.max_by_key(|(task, _)| (self.service.is_current(task), task.meta.created_at))
+        else {
+            return;
+        };
+        let published = BTreeSet::from_iter(Target::published(self.service).map(|target| target.port));
+        verdict.main_port = sight.open_ports().chain(verdict.main_port).filter(|port| published.contains(port)).min();
+        verdict.has_served = verdict.main_port.is_some() || !self.site.routed.is_empty();
+        if !self.site.routed.is_empty() {
+            verdict.default_port = sight.implied_port;
+        }
+        // A release that is rolled back must not raise the bar for the old one.
+        if self.release.is_none() && self.service.is_current(task) {
+            let is_found = |answer: &PageAnswer| matches!(answer, PageAnswer::Status(..400));
+            let pages = sight
+                .answers
+                .iter()
+                .filter(|(page, answer)| is_found(answer) || self.before.pages.contains(&page.url()));
+            verdict.pages = pages.map(|(page, _)| page.url()).collect();
+        }
+    }
+
+    fn fault_of_route(&self) -> Option<SiteFault> {
+        // The port of a route may come from the first task, and a middleware from a later service.
+        self.tasks.first()?;
+        let severity = if self.release.is_some() && !self.is_stack_written() {
+            FaultSeverity::Starting
+        } else {
+            FaultSeverity::Down
+        };
+        if let Some(obstacle) = &self.site.obstacle {
+            return Some(fault(severity, FaultSource::Route, obstacle));
+        }
+        let (closed, open): (Vec<u16>, Vec<u16>) =
+            self.site.entry_ports.iter().partition(|port| self.closed_ports.contains(port));
+        Some(SiteFault {
+            severity: if open.is_empty() { FaultSeverity::Down } else { FaultSeverity::Degraded },
+            source: FaultSource::Route,
+            says: format!("The proxy cannot listen on port {} of any host.", closed.first()?),
+            advice: "`skep proxy ls` names the program that has the port.".to_owned(),
+        })
+    }
+
+    fn fault_of_tasks(&self) -> Option<SiteFault> {
+        let before = self.before.fault.as_ref().filter(|fault| fault.source == FaultSource::Tasks);
+        let unwell = Vec::from_iter(self.serving().filter(|(_, sight)| !sight.is_well()).map(|(_, sight)| sight));
+        unwell.first()?;
+        let is_total = unwell.len() == self.serving().count();
+        // A site has no visitors to lose before its first start.
+        let is_outage = is_total && (self.before.has_served || self.release.is_none());
+        let settled = unwell.iter().find_map(|sight| match sight.has_started {
+            true => sight.confirmed_trouble(),
+            false if is_outage => sight.trouble_for(SLOW_START),
+            false => sight.trouble_for(self.allowance(sight)),
+        });
+        if let Some(trouble) = settled {
+            let severity = if is_total { FaultSeverity::Down } else { FaultSeverity::Degraded };
+            return Some(fault(severity, FaultSource::Tasks, &self.describe(trouble)));
+        }
+        let early =
+            unwell.iter().filter(|sight| !sight.has_started).find_map(|sight| sight.trouble_for(RELEASE_PERIOD));
+        let severity = before.map_or(FaultSeverity::Starting, |fault| fault.severity);
+        early.map(|trouble| fault(severity, FaultSource::Tasks, &self.describe(trouble))).or_else(|| before.cloned())
+    }
+
+    fn describe(&self, trouble: &Trouble) -> Finding {
+        let alike = || self.tasks.iter().filter(|(_, sight)| sight.trouble_for(Duration::ZERO) == Some(trouble));
+        let tasks = Vec::from_iter(alike().map(|(task, _)| Arc::clone(task)));
+        let (view, name) = (self.view, &self.service.spec.name);
+        let who = names(view, &tasks);
+        let say = |says: String, advice: String| Finding { about: Topic::Route, says, advice };
+        let (url, answer) = match trouble {
+            Trouble::Answer { url, answer } => (url, answer),
+            Trouble::RouteClosed(port) | Trouble::PortClosed(port) => {
+                let published =
+                    Target::published(self.service).find(|target| *trouble == Trouble::PortClosed(target.port));
+                let listeners = Vec::from_iter(
+                    alike().filter_map(|(task, sight)| Some((Arc::clone(task), sight.listeners.as_deref()?))),
+                );
+                let found =
+                    unreachable(view, &published.unwrap_or(Target::routed(*port)), &listeners).into_iter().next();
+                return found
+                    .unwrap_or_else(|| say(format!("Port {port} in {who} refuses connections."), String::new()));
+            }
+        };
+        let says = match answer {
+            PageAnswer::Status(status @ ..500) => {
+                format!("{url} gets the status {status} from {who}, and was served before.")
+            }
+            PageAnswer::Status(status) => format!("{url} gets the status {status} from {who}."),
+            PageAnswer::TimedOut => {
+                format!("{url} gets no answer from {who} within {} seconds.", PAGE_TIMEOUT.as_secs())
+            }
+            PageAnswer::Broken(reason) => format!("{url} gets no valid HTTP answer from {who}: {reason:.200}."),
+            PageAnswer::Refused | PageAnswer::Unreachable => {
+                let says =
+                    format!("Connections from the leader's host to {who} on {} get no answer.", hosts(view, &tasks));
+                return say(
+                    says,
+                    format!("The program may have stopped accepting them. {}", ways::advice(view, &tasks)),
+                );
+            }
+        };
+        say(
+            says,
+            format!(
+                "See its output with `docker service logs {name}`. The label {CHECK_LABEL}=/PATH names another page to check."
+            ),
+        )
+    }
+
+    /// Time for which a new task may show its trouble.
+    fn allowance(&self, sight: &Sight) -> Duration {
+        let usual = match sight.trouble_for(Duration::ZERO) {
+            Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => WRONG_ANSWER,
+            _ if sight.has_started => WRONG_ANSWER,
+            Some(Trouble::RouteClosed(_) | Trouble::PortClosed(_)) if sight.listeners.iter().all(Vec::is_empty) => {
+                NOT_LISTENING
+            }
+            Some(_) | None => WARMING_UP,
+        };
+        // The update gives a task up at its deadline, too, and knows no cause.
+        let before_deadline = crate::census::patience(&self.service.spec).mul_f64(0.8);
+        start_allowance(&self.service.spec, usual).min(before_deadline)
+    }
+
+    fn stack(&self) -> &str {
+        self.service.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
+    }
+
+    fn was_down(&self) -> bool {
+        let good = self.view.last_good(self.stack());
+        self.before.outage().is_some()
+            && good.is_some_and(|good| good.content.services.contains_key(&self.service.spec.name))
+    }
+
+    fn is_stack_written(&self) -> bool {
+        let Some(rollout) = rollout_of(self.view, self.service) else { return true };
+        let wanted = self.view.revision(self.stack(), rollout.revision);
+        wanted.is_none_or(|wanted| wanted.content.services.len() == rollout.begun.len())
+    }
+
+    /// Time from which errors cannot be blamed on other services of the deploy that are still starting.
+    fn stack_settles_at(&self) -> Timestamp {
+        let Some(rollout) = rollout_of(self.view, self.service) else { return Timestamp::ZERO };
+        let others = self
+            .view
+            .services_of(self.stack())
+            .filter(|other| other.id != self.service.id && !self.view.is_scheduled(&other.spec));
+        let is_absent = |other: &Arc<Service>| {
+            let census = Census::of(self.view, other);
+            !other.spec.mode.is_job()
+                && rollout.begun.contains_key(&other.spec.name)
+                && census.running == 0
+                && census.missing > 0
+        };
+        if others.into_iter().any(is_absent) {
+            return self.now.plus(RELEASE_PERIOD);
+        }
+        dependencies_ready_at(self.view, self.service).unwrap_or_default()
+    }
+
+    fn prove(&self, begun: Timestamp, window: &Window) -> ProofState {
+        let failed = |says: &str, advice: &str, task: Option<&Task>| {
+            // A rollback makes the advice to look at the service wrong.
+            let advice = String::from_iter(advice.split_inclusive(". ").filter(|text| !text.contains("`docker ")));
+            ProofState::Failed {
+                reason: format!("{says} {advice}").trim_end().to_owned(),
+                task: task.map(|task| task.id.clone()),
+            }
+        };
+        let new = Vec::from_iter(self.tasks.iter().filter(|(task, _)| self.service.is_current(task)));
+        if let Some(fault) = self.fault_of_route().filter(|fault| fault.severity != FaultSeverity::Degraded)
+            && !self.is_replacing_a_service()
+        {
+            let is_final =
+                fault.severity == FaultSeverity::Down && !new.is_empty() && self.now.since(begun) > RELEASE_PERIOD * 2;
+            return if is_final { failed(&fault.says, &fault.advice, None) } else { ProofState::Pending(fault.says) };
+        }
+        for (task, sight) in &new {
+            let State::Troubled { trouble, since, until } = &sight.state else { continue };
+            if self.is_tolerated(trouble) {
+                continue;
+            }
+            let Finding { says, advice, .. } = self.describe(trouble);
+            // A service that is yet to come may be the missing one, unless it waits for this task.
+            let may_fail = self.is_stack_written() || task.is_on_probation;
+            if may_fail && until.since(self.stack_settles_at().max(*since)) >= self.allowance(sight) {
+                return failed(
+                    &says,
+                    &format!("{advice} The label skep.update-deadline gives a slow start more time."),
+                    Some(task),
+                );
+            }
+            return ProofState::Pending(if until.since(*since) >= RELEASE_PERIOD { says } else { String::new() });
+        }
+        // A canary's trial has its own comparison.
+        if self.view.holding_trial(self.service).is_none()
+            && let Some(says) = window.regression()
+        {
+            return failed(&says, "", new.first().map(|(task, _)| task.as_ref()));
+        }
+        let is_known = new.iter().all(|(_, sight)| sight.state != State::Unknown);
+        if is_known && is_healthy(self.view, self.service) {
+            ProofState::Passed
+        } else {
+            ProofState::Pending(String::new())
+        }
+    }
+
+    /// Compose does not mind a published port that is closed. It counts only if the old release listened on one.
+    fn is_tolerated(&self, trouble: &Trouble) -> bool {
+        matches!(trouble, Trouble::PortClosed(_)) && !self.before.has_served
+    }
+
+    /// Whether the deploy will remove a service with routes at its end. A renamed one has the same until then.
+    fn is_replacing_a_service(&self) -> bool {
+        let Some(wanted) = self.view.coming_revision(self.stack()) else { return false };
+        self.view.services_of(self.stack()).any(|other| {
+            !wanted.content.services.contains_key(&other.spec.name)
+                && skep_routes::selection::may_have_routes(&other.spec)
+        })
+    }
+}

@@ -1,0 +1,272 @@
+//! The leader's knowledge of one running task: its last answers and listeners, and when it is checked again.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::explain::Listener;
+use skep_model::service::{Protocol, Service};
+use skep_model::task::Task;
+use skep_model::verdict::{PageAnswer, SiteVerdict, is_server_fault};
+
+use super::sites::{Page, Site};
+use crate::explain::probes::Target;
+
+/// Time between two checks of a task that is well.
+pub(super) const PERIOD: Duration = Duration::from_secs(10);
+/// The same during a deploy.
+pub(super) const RELEASE_PERIOD: Duration = Duration::from_secs(1);
+/// The same for a task with trouble.
+const TROUBLE_PERIOD: Duration = Duration::from_secs(5);
+/// The same for a task that has just started. It grows with the task's age.
+const FIRST_PAUSE: Duration = Duration::from_millis(25);
+/// Time limit for the head of a response. Two in a row and a [`PERIOD`] fit into half a minute.
+pub const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Least time between the two failed checks that confirm trouble.
+const CONFIRMATION: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Trouble {
+    /// Nothing listens on this port, to which a route leads.
+    RouteClosed(u16),
+    /// The same for a published port.
+    PortClosed(u16),
+    Answer {
+        url: String,
+        answer: PageAnswer,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) enum State {
+    #[default]
+    Unknown,
+    Well,
+    /// The times are those of the first and the last check that have failed in a row.
+    Troubled {
+        trouble: Trouble,
+        since: Timestamp,
+        until: Timestamp,
+    },
+}
+
+/// One kind of check.
+#[derive(Default)]
+struct Turn {
+    began_at: Timestamp,
+    is_under_way: bool,
+    /// Beginning of the last check that has ended.
+    known_at: Timestamp,
+}
+
+#[derive(Default)]
+pub(super) struct Sight {
+    pub(super) state: State,
+    /// True if it has passed a check, or has run for long.
+    pub(super) has_started: bool,
+    /// The port to which routes without one lead for this task.
+    pub(super) implied_port: Option<u16>,
+    pub(super) answers: Vec<(Page, PageAnswer)>,
+    pub(super) listeners: Option<Vec<Listener>>,
+    first_seen: Timestamp,
+    address: Option<Ipv4Addr>,
+    pages: Vec<Page>,
+    wants_listeners: bool,
+    release: Option<Timestamp>,
+    visit: Turn,
+    look: Turn,
+}
+
+/// Returns the next multiple of the period, so that all checks wake the leader and each host together.
+pub(super) fn next_beat(last: Timestamp, period: Duration) -> Timestamp {
+    let period = Timestamp::ZERO.plus(period).0;
+    Timestamp((last.0 / period + 1) * period)
+}
+
+impl Turn {
+    fn begin(&mut self, now: Timestamp) {
+        (self.began_at, self.is_under_way) = (now, true);
+    }
+
+    fn end(&mut self) {
+        (self.known_at, self.is_under_way) = (self.began_at, false);
+    }
+}
+
+impl Sight {
+    pub(super) fn new(task: &Task, now: Timestamp) -> Self {
+        const LONG_RUN: Duration = Duration::from_mins(10);
+        Self { first_seen: now, has_started: now.since(task.meta.updated_at) > LONG_RUN, ..Self::default() }
+    }
+
+    pub(super) fn is_well(&self) -> bool {
+        self.state == State::Well
+    }
+
+    /// Returns the trouble, if checks have found it for at least this long.
+    pub(super) fn trouble_for(&self, time: Duration) -> Option<&Trouble> {
+        match &self.state {
+            State::Troubled { trouble, since, until } if until.since(*since) >= time => Some(trouble),
+            State::Unknown | State::Well | State::Troubled { .. } => None,
+        }
+    }
+
+    pub(super) fn confirmed_trouble(&self) -> Option<&Trouble> {
+        self.trouble_for(CONFIRMATION)
+    }
+
+    pub(super) fn open_ports(&self) -> impl Iterator<Item = u16> {
+        self.listeners.iter().flatten().filter(|listener| !listener.is_loopback).map(|listener| listener.port)
+    }
+
+    fn listens_on(&self, port: u16) -> bool {
+        self.open_ports().any(|open| open == port)
+    }
+
+    /// Takes the service's present routes and ports, and judges the last answers by them.
+    pub(super) fn follow(
+        &mut self,
+        site: &Site,
+        service: &Service,
+        task: &Task,
+        verdict: &SiteVerdict,
+        release: Option<Timestamp>,
+        is_awaited: bool,
+    ) {
+        self.release = release;
+        let attachment = task.networks.iter().find(|own| Some(&own.network_id) == site.network.as_ref());
+        self.address = attachment.map(|own| own.address.addr());
+        self.implied_port = site.implied_port.map(|present| self.choose_port(task, present));
+        let own_port =
+            |port: u16| if site.implied_port == Some(port) { self.implied_port.unwrap_or(port) } else { port };
+        let mut pages = Vec::new();
+        let mut silent_ports = Vec::new();
+        for (port, page) in &site.routed {
+            match page.clone() {
+                Some(mut page) if self.address.is_some() => {
+                    page.server.port = own_port(*port);
+                    pages.push(page);
+                }
+                Some(_) | None => silent_ports.push(own_port(*port)),
+            }
+        }
+        if pages != self.pages {
+            (self.pages, self.state) = (pages, State::Unknown);
+        }
+        let published = Target::published(service).filter(|target| target.protocol == Protocol::Tcp);
+        // An old task does not get the ports that its service has had since.
+        let published = BTreeSet::from_iter(
+            published.map(|target| target.port).filter(|port| task.ports.iter().any(|own| own.target_port == *port)),
+        );
+        let is_refused = self.answers.iter().any(|(_, answer)| *answer == PageAnswer::Refused);
+        self.wants_listeners = is_awaited || is_refused || !published.is_empty() || !silent_ports.is_empty();
+        // A host of an older release never tells the listeners.
+        let lacks_listeners = self.wants_listeners
+            && self.listeners.is_none()
+            && self.look.known_at.since(self.first_seen) < CONFIRMATION;
+        if !self.has_answers() || lacks_listeners {
+            return;
+        }
+        let closed = self.listeners.as_ref().and_then(|_| {
+            let of_route = silent_ports.into_iter().find(|port| !self.listens_on(*port)).map(Trouble::RouteClosed);
+            let needed = match verdict.main_port.filter(|port| published.contains(port)) {
+                None if site.routed.is_empty() && !published.iter().any(|port| self.listens_on(*port)) => {
+                    published.first().copied()
+                }
+                main => main.filter(|port| !self.listens_on(*port)),
+            };
+            of_route.or(needed.map(Trouble::PortClosed))
+        });
+        let found = self
+            .bad_answer(verdict)
+            .map(|trouble| (trouble, self.visit.known_at))
+            .or(closed.map(|trouble| (trouble, self.look.known_at)));
+        self.state = match (found, &self.state) {
+            (None, _) => State::Well,
+            (Some((trouble, until)), State::Troubled { since, .. }) => {
+                State::Troubled { trouble, since: *since, until }
+            }
+            (Some((trouble, until)), State::Unknown | State::Well) => State::Troubled { trouble, since: until, until },
+        };
+        self.has_started |= self.is_well();
+    }
+
+    /// Takes the image's only exposed port. Release 0.2.0 always took 80, so a task that listens only there keeps it.
+    fn choose_port(&self, task: &Task, present: u16) -> u16 {
+        let exposed = task.status.container.as_ref().and_then(|container| container.exposed_port).unwrap_or(80);
+        let open = [present, exposed, 80].into_iter().find(|port| self.listens_on(*port));
+        open.unwrap_or(if self.listeners.is_some() { exposed } else { present })
+    }
+
+    fn has_answers(&self) -> bool {
+        self.pages.is_empty() || self.answers.iter().map(|(page, _)| page).eq(&self.pages)
+    }
+
+    fn bad_answer(&self, verdict: &SiteVerdict) -> Option<Trouble> {
+        self.answers.iter().filter(|(page, _)| self.pages.contains(page)).find_map(|(page, answer)| {
+            let url = page.url();
+            match answer {
+                PageAnswer::Refused => Some(Trouble::RouteClosed(page.server.port)),
+                PageAnswer::Status(403 | 404) if verdict.pages.contains(&url) => {
+                    Some(Trouble::Answer { url, answer: answer.clone() })
+                }
+                PageAnswer::Status(status) if !is_server_fault(*status) => None,
+                // Such a backend may speak only gRPC.
+                PageAnswer::Broken(_)
+                    if page.server.scheme == skep_routes::service::Scheme::AsClient
+                        && !verdict.pages.contains(&url) =>
+                {
+                    None
+                }
+                PageAnswer::Status(_) | PageAnswer::Unreachable | PageAnswer::TimedOut | PageAnswer::Broken(_) => {
+                    Some(Trouble::Answer { url, answer: answer.clone() })
+                }
+            }
+        })
+    }
+
+    fn next_turn(&self, turn: &Turn, period: Duration) -> Option<Timestamp> {
+        let period = match self.state {
+            _ if turn.is_under_way => return None,
+            _ if self.release.is_some() => RELEASE_PERIOD,
+            State::Well => period,
+            State::Unknown | State::Troubled { .. } => TROUBLE_PERIOD.max(period / 2),
+        };
+        let beat = next_beat(turn.began_at, period);
+        if self.has_started || self.release.is_none() {
+            return Some(beat);
+        }
+        Some(beat.min(turn.began_at.plus(FIRST_PAUSE.max(turn.began_at.since(self.first_seen) / 2))))
+    }
+
+    pub(super) fn next_visit(&self, period: Duration) -> Option<(Timestamp, Ipv4Addr)> {
+        self.pages.first()?;
+        let at = self.next_turn(&self.visit, period)?;
+        Some((if self.has_answers() { at } else { Timestamp::ZERO }, self.address?))
+    }
+
+    pub(super) fn next_look(&self, period: Duration) -> Option<Timestamp> {
+        if self.wants_listeners { self.next_turn(&self.look, period) } else { None }
+    }
+
+    pub(super) fn begin_visit(&mut self, now: Timestamp) -> Vec<Page> {
+        self.visit.begin(now);
+        self.pages.clone()
+    }
+
+    pub(super) fn begin_look(&mut self, now: Timestamp) {
+        self.look.begin(now);
+    }
+
+    pub(super) fn take_pages(&mut self, answers: Vec<(Page, PageAnswer)>) {
+        self.visit.end();
+        self.answers = answers;
+    }
+
+    /// Without an answer of the host, its last one stands.
+    pub(super) fn take_listeners(&mut self, listeners: Option<Vec<Listener>>) {
+        self.look.end();
+        self.listeners = listeners.or(self.listeners.take());
+    }
+}

@@ -1,0 +1,282 @@
+//! Turns changes of the state, lines of the audit log, builds and alerts into entries.
+
+use skep_model::alerts::Problems;
+use skep_model::backup::{BackupRun, JobResult, SWARM_STATE, Work};
+use skep_model::check::CheckFailure;
+use skep_model::overview::Tone;
+use skep_model::resource::{Kind, Resource, Stored};
+use skep_model::stack::{Origin, Revision, Stack};
+use skep_model::task::{Task, TaskState};
+use skep_model::text::plain;
+use skep_model::timeline::TimelineEntry;
+use skep_model::verdict::{FaultSeverity, SiteVerdict};
+use skep_model::volume::Volume;
+use skep_model::{Labels, Timestamp};
+use skep_store::{Event, Object, View};
+
+use crate::health::stopped;
+use crate::rows::hostname;
+use crate::sentences;
+
+/// Limit of a sentence, in characters.
+const MAX_TEXT: usize = 1500;
+
+/// The id is that of the kind and subject. Entries from the log get their position in it as well.
+pub(super) fn entry(view: &View, at: Timestamp, kind: &str, subject: &str, tone: Tone, text: &str) -> TimelineEntry {
+    TimelineEntry {
+        id: format!("{kind}/{subject}"),
+        time: at.sortable(),
+        kind: kind.to_owned(),
+        tone,
+        subject: subject.to_owned(),
+        stack: stack_of(view, subject),
+        text: stopped(&format!("{:.MAX_TEXT$}", plain(text))),
+        ..TimelineEntry::default()
+    }
+}
+
+/// Objects of a stack have its name and `_` before their own. The object may be gone by now.
+fn stack_of(view: &View, name: &str) -> String {
+    if let Some(service) = view.service_named(name) {
+        return crate::services::stack_of(service).to_owned();
+    }
+    let mut candidates = [name].into_iter().chain(name.rmatch_indices('_').map(|(end, _)| &name[..end]));
+    candidates.find(|stack| crate::stacks::exists(view, stack)).unwrap_or_default().to_owned()
+}
+
+/// Describes one of Docker's events of the swarm. Those of secrets, configs and networks are left to the audit log.
+pub fn of_docker_event(
+    view: &View,
+    at: Timestamp,
+    kind: &str,
+    action: &str,
+    attributes: &Labels,
+    change: Option<&Event>,
+) -> Option<TimelineEntry> {
+    let attribute = |key: &str| attributes.get(key).map_or("", String::as_str);
+    let name = attribute("name");
+    let (text, tone) = sentences::event(kind, action, "", attributes);
+    let made = |kind: &str, text: &str| entry(view, at, kind, name, tone, text);
+    match (kind, change.map(|change| &change.object)) {
+        ("stack", _) => {
+            let revision = attribute("revision").parse().ok().and_then(|number| view.revision(name, number));
+            let origin = revision
+                .filter(|_| ["requested", "deployed"].contains(&attribute("state")))
+                .map(origin)
+                .unwrap_or_default();
+            Some(TimelineEntry {
+                stack: name.to_owned(),
+                ..made("deploy", &format!("{}{origin}", text.trim_end_matches('.')))
+            })
+        }
+        // Every node passes this state when the leader changes.
+        ("node", _)
+            if attribute("state.new") == "unknown"
+                || (attribute("state.old"), attribute("state.new")) == ("unknown", "ready") =>
+        {
+            None
+        }
+        ("node", _) => Some(TimelineEntry { node: name.to_owned(), stack: String::new(), ..made("host", &text) }),
+        ("automation", _) => Some(made("automation", &text)),
+        ("service", Some(Object::Service(Some(old), Some(new)))) if old.spec != new.spec => {
+            let fields = Vec::from_iter(
+                skep_control::preview::fields::changes(view, &old.spec, &new.spec)
+                    .into_iter()
+                    .map(|change| change.field),
+            );
+            let fields = if fields.is_empty() { String::new() } else { format!(" Changed: {}.", fields.join(", ")) };
+            // A stack's rollout has entries of its own.
+            let stack = view.get::<Stack>(crate::services::stack_of(new));
+            let is_deploy =
+                old.spec.task != new.spec.task && !stack.is_some_and(|stack| stack.spec.is_busy(stack.status));
+            Some(made(if is_deploy { "deploy" } else { "service" }, &format!("{text}{fields}")))
+        }
+        ("service", _) if ["updating", "completed"].contains(&attribute("updatestate.new")) => None,
+        ("service", _) => Some(made("service", &text)),
+        _ => None,
+    }
+}
+
+fn origin(revision: &Revision) -> String {
+    let source = match &revision.origin {
+        Origin::Git { commit, subject } => format!("commit {commit:.8}, {subject}, "),
+        Origin::Rollback { to } => format!("a rollback to {to}, "),
+        _ => String::new(),
+    };
+    format!(" ({source}by {})", revision.author)
+}
+
+/// Describes the changes that have no event in Docker, but for crashes.
+pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
+    let made =
+        |kind: &str, subject: &str, (tone, text): (Tone, String)| entry(view, event.at, kind, subject, tone, &text);
+    match &event.object {
+        Object::Task(Some(old), Some(new)) => {
+            Vec::from_iter(of_check(view, old, new).map(|news| made("check", &new.service_name, news)))
+        }
+        Object::Node(Some(old), Some(new)) => {
+            let (before, now) = (&old.description.engine_version, &new.description.engine_version);
+            let name = &new.description.hostname;
+            let is_upgrade = before != now && !before.is_empty();
+            Vec::from_iter(
+                is_upgrade.then(|| {
+                    made("host", name, (Tone::Idle, format!("Node {name} went from version {before} to {now}")))
+                }),
+            )
+        }
+        Object::Resource(old, Some(new)) => {
+            let old = old.as_deref();
+            if let Some((old, new)) = versions::<SiteVerdict>(old, new)
+                && let Ok(service) = view.find_service(new.name)
+            {
+                let name = &service.spec.name;
+                let is_served = view.tasks_of_service(&service.id).any(|task| view.is_up(task));
+                Vec::from_iter(
+                    of_verdict(name, old.map(|old| old.spec), new.spec, is_served)
+                        .map(|news| made("check", name, news)),
+                )
+            } else if let Some((Some(old), new)) = versions::<Volume>(old, new) {
+                Vec::from_iter(of_volume(view, &old, &new).map(|news| made("volume", new.name, news)))
+            } else if let Some((old, new)) = versions::<BackupRun>(old, new)
+                && new.status.stage.has_ended()
+                && old.is_none_or(|old| !old.status.stage.has_ended())
+            {
+                of_run(&new).map(|(name, news)| made("backup", name, news)).collect()
+            } else {
+                Vec::new()
+            }
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn versions<'a, K: Kind>(
+    old: Option<&'a Resource>,
+    new: &'a Resource,
+) -> Option<(Option<Stored<'a, K>>, Stored<'a, K>)> {
+    Some((old.and_then(Resource::of_kind), new.of_kind()?))
+}
+
+/// A check that fails at the start is usual, unless it cannot run at all.
+fn of_check(view: &View, old: &Task, new: &Task) -> Option<(Tone, String)> {
+    let name = view.task_name(new);
+    let runs = old.status.state == TaskState::Running && new.status.state == TaskState::Running;
+    match (&old.status.check, &new.status.check) {
+        (None, Some(check)) if runs || check.kind == CheckFailure::CannotRun => {
+            Some((Tone::Bad, format!("{name} is unhealthy: {check}")))
+        }
+        (Some(_), None) if runs => Some((Tone::Good, format!("{name} is healthy again"))),
+        _ => None,
+    }
+}
+
+fn of_verdict(name: &str, old: Option<&SiteVerdict>, new: &SiteVerdict, is_served: bool) -> Option<(Tone, String)> {
+    let [before, now] = [old, Some(new)]
+        .map(|verdict| verdict?.fault.as_ref().filter(|fault| fault.severity > FaultSeverity::Starting));
+    match now {
+        _ if before.map(|fault| fault.severity) == now.map(|fault| fault.severity) => None,
+        Some(fault) if fault.severity == FaultSeverity::Down => {
+            Some((Tone::Bad, format!("Service {name} is down. {}", fault.says)))
+        }
+        Some(fault) => Some((Tone::Warning, format!("Service {name} is degraded. {}", fault.says))),
+        None => is_served.then(|| (Tone::Good, format!("Service {name} serves its visitors again"))),
+    }
+}
+
+fn of_volume(view: &View, old: &Stored<'_, Volume>, new: &Stored<'_, Volume>) -> Option<(Tone, String)> {
+    let (name, old, new) = (new.name, old.status, new.status);
+    if let Some((from, to)) = old.home.node().zip(new.home.node())
+        && from != to
+    {
+        let (tone, verb) =
+            if new.failover == old.failover { (Tone::Idle, "moved") } else { (Tone::Warning, "failed over") };
+        Some((tone, format!("Volume {name} {verb} from {} to {}", hostname(view, from), hostname(view, to))))
+    } else if let Some(failure) = &new.failure
+        && old.failure.as_ref().is_none_or(|old| old.at != failure.at)
+    {
+        Some((Tone::Warning, format!("Volume {name} could not be moved: {}", failure.reason)))
+    } else if let (None, Some(moving)) = (&old.moving, &new.moving) {
+        Some((Tone::Busy, format!("Volume {name} is moving to {}", hostname(view, &moving.to))))
+    } else {
+        None
+    }
+}
+
+fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a String, (Tone, String))> {
+    let work = match run.spec.work {
+        Work::Backup(_) => "backup",
+        Work::Upkeep(_) => "test restore or removal of old snapshots",
+        _ => "restore",
+    };
+    let target = if run.spec.slot.is_first() { "" } else { " in the second target" };
+    let failed = run
+        .status
+        .failures
+        .iter()
+        .map(move |(name, reason)| (name, (Tone::Bad, format!("The {work} of {name}{target} failed: {reason}"))));
+    let done =
+        run.status.results.iter().filter(|(name, _)| *name != SWARM_STATE).filter_map(
+            move |(name, result)| match result {
+                JobResult::Saved { snapshot, .. } => {
+                    Some((name, (Tone::Good, format!("{name} was backed up{target} as {:.8}", snapshot.id))))
+                }
+                JobResult::Restored => Some((name, (Tone::Warning, format!("{name} was restored from a backup")))),
+                JobResult::Tidied { .. } => None,
+            },
+        );
+    failed.chain(done)
+}
+
+/// Leaves out requests that change the swarm's state, because the change has a line of its own.
+pub fn of_audit_line(view: &View, at: Timestamp, who: &str, what: &str, name: &str) -> Option<TimelineEntry> {
+    if what == "request" && !["/containers/", "/file ", "/prune"].iter().any(|part| name.contains(part)) {
+        return None;
+    }
+    let (noun, _) = what.split_once('.').unwrap_or_default();
+    let subject = if what == "request" { "" } else { name.split(' ').next().unwrap_or_default() };
+    let mut made = entry(view, at, "change", subject, Tone::Idle, &sentences::audit(who, what, "", name));
+    // An account may have the name of a stack, whose operators read its entries.
+    if !["stack", "service", "secret", "config", "network", "volume"].contains(&noun) {
+        made.stack.clear();
+    }
+    Some(made)
+}
+
+/// `error` is `None` after a success. Only the lines have it, because it may show the build's arguments.
+pub fn of_build(
+    view: &View,
+    at: Timestamp,
+    stack: &str,
+    service: &str,
+    output: &str,
+    error: Option<&str>,
+) -> TimelineEntry {
+    let name = format!("{stack}_{service}");
+    let (tone, verb) = if error.is_some() { (Tone::Bad, "could not be built") } else { (Tone::Idle, "was built") };
+    let lines = output
+        .lines()
+        .chain(error)
+        .filter(|line| !line.trim().is_empty())
+        .map(|line| format!("{:.MAX_TEXT$}", plain(line)))
+        .collect();
+    TimelineEntry {
+        stack: stack.to_owned(),
+        lines,
+        ..entry(view, at, "build", &name, tone, &format!("The image of {name} {verb}"))
+    }
+}
+
+/// Describes the alerts that have started or ended.
+pub fn of_alerts(view: &View, at: Timestamp, before: &Problems, now: &Problems) -> Vec<TimelineEntry> {
+    let started =
+        now.iter().filter(|(key, _)| !before.contains_key(*key)).map(|(key, text)| (key, Tone::Bad, text.clone()));
+    let ended = before
+        .iter()
+        .filter(|(key, _)| !now.contains_key(*key))
+        .map(|(key, text)| (key, Tone::Good, format!("Resolved: {text}")));
+    let entries = started.chain(ended).map(|(key, tone, text)| {
+        let (_, subject) = key.split_once('/').unwrap_or_default();
+        TimelineEntry { id: key.clone(), ..entry(view, at, "alert", subject, tone, &text) }
+    });
+    entries.collect()
+}
