@@ -76,6 +76,7 @@ mod traffic;
 mod tutorials;
 mod updates;
 mod upkeep;
+mod visitors;
 mod volume_homes;
 mod volumes;
 mod watching;

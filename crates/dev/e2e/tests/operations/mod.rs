@@ -13,6 +13,6 @@ mod openapi;
 mod outbound;
 mod port;
 mod roles;
-mod setup;
+pub(crate) mod setup;
 mod transfers;
 mod volumes;

@@ -48,7 +48,7 @@ impl Inbox {
     pub(crate) fn http(&self, mut stream: &TcpStream) -> Option<()> {
         let mut reader = BufReader::new(stream);
         let head = Vec::from_iter((&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
-        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?;
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
         let body = std::io::read_to_string(reader.take(length)).ok()?;
         let status = if self.fails_once.swap(false, Ordering::SeqCst) { 500 } else { 200 };
         self.messages.lock().ok()?.extend((status == 200).then(|| format!("{}\n\n{body}", head.join("\n"))));

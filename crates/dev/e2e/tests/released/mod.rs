@@ -5,3 +5,4 @@ mod containers;
 mod hosts;
 mod resources;
 mod stacks;
+mod timeline;
