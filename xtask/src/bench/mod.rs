@@ -22,6 +22,7 @@ mod http;
 mod idle;
 mod kubernetes;
 mod lab;
+mod logs;
 mod machine;
 mod network;
 mod overlays;
@@ -70,6 +71,8 @@ enum Part {
     Auto,
     /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
     Dashboard,
+    /// A search through 1 GiB of logs on three hosts, beside grep; skep only
+    Logs,
     /// Move, backup and restore of a volume under a writer, beside rsync and restic; skep only, needs both
     Volumes,
     /// kubectl on one host, beside a real Kubernetes; docs/kubernetes/performance.md lists what the peer needs
@@ -304,6 +307,7 @@ impl Run<'_> {
             }
             Part::Idle => idle::measure(skep, size, ours)?,
             Part::Dashboard => dashboard::measure(skep, size, ours)?,
+            Part::Logs => logs::measure(skep, tar, size, ours)?,
             Part::Volumes => {
                 for _ in 0..rounds {
                     volumes::measure(skep, options, tar, ours)?;
