@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use super::lab::Lab;
-use super::volumes::peak_memory_mib;
 use super::services::ImageTar;
+use super::volumes::peak_memory_mib;
 use super::{Figures, Size};
 
 const HOSTS: usize = 3;

@@ -41,7 +41,7 @@ impl Format {
     /// Prints a result that has a layout of its own. A template gets each item of a list.
     pub fn report(&self, result: &impl Serialize, for_people: impl FnOnce() -> io::Result<()>) -> anyhow::Result<()> {
         match (&*self.format, serde_json::to_value(result)?) {
-            ("table" | "text", _) => Ok(for_people()?),
+            ("table" | "text", _) => unless_reader_left(for_people()),
             ("json", value) => print(&format!("{value:#}\n")),
             (template, Value::Array(rows)) => print(&render(template, rows)?),
             (template, value) => print(&render(template, vec![value])?),
@@ -71,9 +71,13 @@ impl List {
     }
 }
 
-/// A reader such as `head` may go away.
 pub(crate) fn print(text: &str) -> anyhow::Result<()> {
-    match io::stdout().write_all(text.as_bytes()) {
+    unless_reader_left(io::stdout().write_all(text.as_bytes()))
+}
+
+/// A reader such as `head` may go away.
+fn unless_reader_left(written: io::Result<()>) -> anyhow::Result<()> {
+    match written {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
     }

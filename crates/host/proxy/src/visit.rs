@@ -5,12 +5,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::header::{CONTENT_LENGTH, LOCATION, SET_COOKIE};
 use http_body_util::{BodyExt, Limited};
 use skep_boxed::boxed;
 use skep_model::proxy::PoolMember;
-use skep_model::verdict::PageAnswer;
+use skep_model::verdict::{PageAnswer, is_server_fault};
 use skep_routes::service::{Scheme, Server};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::body::{Body, Request};
 use crate::tls::server::Tls;
@@ -22,6 +23,9 @@ use crate::upstream::pool::Wanted;
 const MAX_BODY_BYTES: usize = 256 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 
+const MAX_REDIRECTS: usize = 4;
+
+#[derive(Clone, Copy)]
 pub struct Visit<'a> {
     pub server: &'a Server,
     pub address: Ipv4Addr,
@@ -29,19 +33,53 @@ pub struct Visit<'a> {
     pub path: &'a str,
     /// True if visitors come by HTTPS.
     pub is_secure: bool,
-    /// Time limit for the head of the response.
+    /// Time limit, with all redirects.
     pub limit: Duration,
 }
 
+/// Follows redirects within the site. Another service may have their paths, so only a server's error counts there.
 #[boxed]
 pub async fn visit(sockets: Arc<dyn Sockets>, visit: Visit<'_>) -> PageAnswer {
     let deadline = Instant::now() + visit.limit;
+    let (first, mut next) = fetch(sockets.clone(), visit, deadline).await;
+    for _ in 0..MAX_REDIRECTS {
+        let Some(Redirect { path, sets_cookie }) = next else { break };
+        if path == visit.path {
+            // A browser would come back with the cookie.
+            return if sets_cookie { first } else { PageAnswer::Broken("it redirects to itself".to_owned()) };
+        }
+        match fetch(sockets.clone(), Visit { path: &path, ..visit }, deadline).await {
+            (PageAnswer::Status(status), _) if is_server_fault(status) => return PageAnswer::Status(status),
+            (_, further) => {
+                next = further.map(|further| Redirect { sets_cookie: sets_cookie || further.sets_cookie, ..further })
+            }
+        }
+    }
+    first
+}
+
+struct Redirect {
+    path: String,
+    sets_cookie: bool,
+}
+
+impl Redirect {
+    fn within_site(visit: Visit<'_>, head: &http::response::Parts) -> Option<Self> {
+        let location = head.headers.get(LOCATION).filter(|_| head.status.is_redirection())?.to_str().ok()?;
+        let origin = format!("{}://{}", if visit.is_secure { "https" } else { "http" }, visit.host);
+        let path = location.strip_prefix(&origin).unwrap_or(location);
+        let sets_cookie = head.headers.contains_key(SET_COOKIE);
+        (path.starts_with('/') && !path.starts_with("//")).then(|| Self { path: path.to_owned(), sets_cookie })
+    }
+}
+
+async fn fetch(sockets: Arc<dyn Sockets>, visit: Visit<'_>, deadline: Instant) -> (PageAnswer, Option<Redirect>) {
     let task = PoolMember { address: visit.address, serving: true, is_local: false, proxy: None, port: None };
     let backend = Backend::new(visit.server.clone(), Some(task), None, sockets);
     let stream = match timeout_at(deadline, backend.dial(visit.server.port)).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return PageAnswer::Refused,
-        Ok(Err(_)) | Err(_) => return PageAnswer::Unreachable,
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return (PageAnswer::Refused, None),
+        Ok(Err(_)) | Err(_) => return (PageAnswer::Unreachable, None),
     };
     let exchange = async {
         let wanted = Wanted { is_http2: visit.server.scheme == Scheme::H2c, ..Wanted::default() };
@@ -51,14 +89,19 @@ pub async fn visit(sockets: Arc<dyn Sockets>, visit: Visit<'_>) -> PageAnswer {
         let response = connection.send(request).await.map_err(|error| error.into_error())?;
         Ok::<_, crate::container_probe::Failure>((connection, response))
     };
-    match timeout_at(deadline, exchange).await {
-        Ok(Ok((_connection, response))) => {
-            let status = response.status().as_u16();
-            let _ = timeout(BODY_TIMEOUT, Limited::new(response.into_body(), MAX_BODY_BYTES).collect()).await;
-            PageAnswer::Status(status)
+    let (_connection, (head, body)) = match timeout_at(deadline, exchange).await {
+        Ok(Ok((connection, response))) => (connection, response.into_parts()),
+        Ok(Err(error)) => return (PageAnswer::Broken(error.to_string()), None),
+        Err(_) => return (PageAnswer::TimedOut, None),
+    };
+    let length = head.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    let must_end = length.is_some_and(|length| length <= MAX_BODY_BYTES);
+    let deadline = if must_end { deadline } else { Instant::now() + BODY_TIMEOUT };
+    match timeout_at(deadline, Limited::new(body, MAX_BODY_BYTES).collect()).await {
+        Ok(Err(_)) | Err(_) if must_end => {
+            (PageAnswer::Broken("its body is shorter than its Content-Length".to_owned()), None)
         }
-        Ok(Err(error)) => PageAnswer::Broken(error.to_string()),
-        Err(_) => PageAnswer::TimedOut,
+        Ok(_) | Err(_) => (PageAnswer::Status(head.status.as_u16()), Redirect::within_site(visit, &head)),
     }
 }
 

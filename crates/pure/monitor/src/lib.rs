@@ -11,6 +11,7 @@ pub mod backups;
 pub mod blobs;
 mod health;
 mod history;
+pub mod leaderless;
 pub mod maintenance;
 mod metrics;
 pub mod notices;

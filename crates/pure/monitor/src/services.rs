@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_control::census::{Census, has_ended_with_host};
+use skep_control::census::{Census, has_crashed, has_ended_with_host};
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
@@ -12,7 +12,7 @@ use skep_model::overview::{Health, ServiceRow, Tone};
 use skep_model::service::{Mode, PortConfig, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
-use skep_model::task_end::has_failed;
+
 use skep_model::volume::{Volume, mounts};
 use skep_model::workload::{JobOutcome, JobRecord};
 use skep_model::{STACK_LABEL, Timestamp};
@@ -152,7 +152,7 @@ fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item
 
 /// Failures of an earlier spec do not count.
 fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
-    current_tasks(view, service).filter(|task| has_failed(service, task) && service.is_current(task))
+    current_tasks(view, service).filter(|task| has_crashed(service, task) && service.is_current(task))
 }
 
 /// Returns the slots whose tasks the rows of the volumes list as waiting.

@@ -111,11 +111,19 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
     }
 }
 
-/// A deploy that is under way decides. Otherwise the worst of the last deploy, the branch and the services does.
+/// A deploy that is under way decides, unless a site is down. Otherwise the worst of the last deploy, the branch and
+/// the services does.
 fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
     let last_deploy = match stack {
         Some(stack) if stack.spec.is_removed => return health("removing", Tone::Busy, "It is being removed."),
-        Some(stack) if stack.spec.is_busy(stack.status) => return health::of_revision(stack, stack.spec.wanted),
+        Some(stack) if stack.spec.is_busy(stack.status) => {
+            let deploy = health::of_revision(stack, stack.spec.wanted);
+            let Some((_, row)) = members.iter().find(|(_, row)| row.health.state == "down") else { return deploy };
+            return Health {
+                summary: format!("{}: {} {}", row.name, row.health.summary, deploy.summary),
+                ..row.health.clone()
+            };
+        }
         Some(stack) => health::standing_failure(stack).map(|_| health::of_revision(stack, stack.spec.wanted)),
         None => None,
     };

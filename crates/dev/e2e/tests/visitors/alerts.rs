@@ -99,3 +99,12 @@ volumes: {data: }";
     );
     assert_eq!(shell.sh("skep timeline --kind alert,crash").ok(), "");
 }
+
+#[test]
+fn nothing_is_green_without_a_quorum() {
+    let Some(shell) = swarm(2, 0) else { return };
+    Project::new(&shell, "shop", "services: {web: {image: site}}").deploy(0);
+    shell.lab.lab(&["kill", "node2"]).ok();
+    in_time(&shell, "skep stack ls", "unknown");
+    in_time(&shell, "skep service explain shop_web", "no leader");
+}

@@ -55,6 +55,24 @@ fn rarer_breakages_are_named_too() {
         ("half", "docker service scale $S=2; inside 'echo STATUS=503 >/tmp/before'", "status 503 from shop_half.1."),
         ("published", "update --label-rm skep.http --publish-add 8099:80", "published port 8099"),
         ("user", "update --user absent", "absent"),
+        ("hosts", "inside 'echo STATUS=400 >/tmp/before'", "status 400"),
+        ("circle", "inside 'echo STATUS=301 HEADER=Location:http://circle.test/ >/tmp/before'", "redirects to itself"),
+        (
+            "login",
+            "inside 'echo \"STATUS=302 HEADER=Location:/cgi-bin/cart; test \\$REQUEST_URI = / || STATUS=500\" >/tmp/before'",
+            "status 500",
+        ),
+        ("short", "inside 'echo HEADER=Content-Length:999 >/tmp/before'", "shorter than"),
+        (
+            "paused",
+            "for H in $HOST1 $HOST2; do docker -H $H ps -qf name=$S | xargs -r docker -H $H pause; done",
+            "no answer",
+        ),
+        (
+            "direct",
+            "update --label-rm skep.http --label-add skep.check=/ --publish-add 8098:8080 --env-add STATUS=500",
+            "status 500",
+        ),
         ("init", "update --init --args /absent.sh", "/absent.sh"),
         ("image", "update --no-resolve-image --image sha256:$(printf %064d 1)", "mage"),
         (

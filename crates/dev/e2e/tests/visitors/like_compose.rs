@@ -141,3 +141,12 @@ fn generate(seed: u64) -> String {
     }
     file
 }
+
+#[test]
+fn a_worker_that_exits_with_0_after_each_round_is_not_failing() {
+    let Some(shell) = swarm(1, 0) else { return };
+    Project::new(&shell, "shop", "services: {worker: {image: busybox, command: sleep 15, restart: always}}").deploy(0);
+    in_time(&shell, "docker service ps shop_worker | grep -c Complete", "2");
+    shell.soon("skep stack ls", "running");
+    assert!(!shell.sh("skep timeline --kind crash").ok().contains("shop_worker"));
+}

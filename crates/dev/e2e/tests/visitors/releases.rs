@@ -1,5 +1,7 @@
 //! A release proves itself before the old one goes, and a domain has one owner.
 
+use skep_e2e::Following;
+
 use super::site::{in_time, swarm, visit};
 use crate::deploy::project::{DEPLOY, Project, has};
 
@@ -43,11 +45,9 @@ fn a_wrong_label_and_errors_on_another_page_are_rolled_back_too() {
         in_time(&shell, "get shop.test", "hello");
     }
     shop.write("compose.yaml", SHOP);
-    let _visitors = visit(&shell, "shop.test/cgi-bin/cart");
-    has(
-        &shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 1m"),
-        &["before the deploy"],
-    );
+    // So few requests bring no verdict within the monitor period.
+    let _visitor = Following::start(shell.script("while :; do get shop.test/cgi-bin/cart || true; sleep 1; done"));
+    has(&shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy"), &["before the deploy"]);
 }
 
 #[test]
@@ -91,4 +91,42 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
     has(&new.exits(1, "skep deploy -p copy"), &["belongs to the service new_web"]);
     shell.sh("skep stack rm new").ok();
     shell.soon("get shop.test", "hello");
+}
+
+#[test]
+fn a_mistyped_target_port_is_rolled_back_and_a_real_change_of_it_is_not() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let file = "services: {web: {image: site, environment: [PORT], ports: ['8095:${TARGET:-8080}']}}";
+    let shop = Project::new(&shell, "shop", file);
+    shop.deploy(0);
+    has(&shop.exits(3, &format!("TARGET=80 {DEPLOY}")), &["Nothing listens on 80 "]);
+    in_time(&shell, "skep timeline --kind check", "serves its visitors again");
+    shop.exits(0, &format!("TARGET=80 PORT=80 {DEPLOY}"));
+}
+
+#[test]
+fn a_published_port_gets_a_request_if_the_label_names_a_path() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let file =
+        "services: {web: {image: site, scale: 2, environment: [STATUS], ports: ['8095:8080'], labels: [skep.check=/]}}";
+    let shop = Project::new(&shell, "shop", file);
+    shop.deploy(0);
+    has(&shop.exits(3, &format!("STATUS=500 {DEPLOY}")), &["status 500"]);
+}
+
+#[test]
+fn a_site_whose_visitors_get_errors_stays_red_until_a_deploy_ends_them() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", SHOP);
+    let broken = format!("BEFORE='test $REQUEST_URI = / || STATUS=500' {DEPLOY}");
+    shop.exits(0, &broken);
+    let _visitors = visit(&shell, "shop.test/cgi-bin/cart");
+    in_time(&shell, "skep stack ls 2>&1", "Visitors get errors");
+    shop.write("compose.yaml", &format!("{SHOP}  other: {{image: site}}\n"));
+    shop.exits(4, &broken);
+    shop.exits(4, &format!("WORD=other {broken}"));
+    let checks = shell.sh("skep timeline --kind check").ok();
+    assert!(!checks.contains("again"), "{checks}");
+    shop.deploy(0);
+    shell.says("skep stack ls", "running");
 }

@@ -9,10 +9,10 @@ use skep_e2e::{Following, eventually};
 /// Time for a state that needs several of the leader's rounds, on a busy machine.
 pub(crate) const ROUNDS: Duration = Duration::from_mins(2);
 
-/// Each page first runs `$BEFORE` and the file `/tmp/before`, which may set `$STATUS`.
+/// Each page first runs `$BEFORE` and the file `/tmp/before`, which may set `$STATUS` and `$HEADER`.
 const PAGE: &str = r#"#!/bin/sh
 eval "$BEFORE"; test ! -e /tmp/before || . /tmp/before
-printf 'HTTP/1.0 %s X\r\n\r\n%s\n' "${STATUS:-200}" "${WORD:-hello}"
+printf 'HTTP/1.0 %s X\r\n%s\r\n\r\n%s\n' "${STATUS:-200}" "${HEADER:-Age: 0}" "${WORD:-hello}"
 "#;
 
 const DOCKERFILE: &str = r#"FROM busybox

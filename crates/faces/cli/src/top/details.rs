@@ -8,7 +8,8 @@ use skep_model::Timestamp;
 use skep_model::overview::{BlobRow, RevisionRow};
 use tokio::sync::mpsc::Sender;
 
-use super::pages::{Kind, Row, Target, blob, revision};
+use super::pages::{blob, revision};
+use super::row::{Kind, Row, Target};
 use super::state::News;
 use crate::api::{Api, escaped};
 use crate::{automation, stack, tunnel};

@@ -4,6 +4,7 @@
 mod details;
 mod pages;
 mod requests;
+mod row;
 mod screen;
 mod state;
 mod timeline;
@@ -20,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::pages::Target;
+use self::row::Target;
 use self::state::{Effect, News, State};
 use crate::api::Api;
 use crate::context::Daemon;

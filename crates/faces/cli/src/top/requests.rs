@@ -18,7 +18,8 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
-use super::pages::{Action, Kind, Page, Row, Target, bytes, snapshot};
+use super::pages::{Action, Page, snapshot};
+use super::row::{Kind, Row, Target, bytes};
 use super::state::News;
 use super::{details, timeline};
 use crate::api::{Api, escaped};

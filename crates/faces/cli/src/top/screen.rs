@@ -6,7 +6,8 @@ use skep_model::overview::{Tone, each};
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::pages::{Action, Kind, Page, Row, problem};
+use super::pages::{Action, Page, problem};
+use super::row::{Kind, Row};
 use super::state::{Prompt, State};
 
 pub(super) type Line = StyledContent<String>;

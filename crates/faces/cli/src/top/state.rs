@@ -6,7 +6,8 @@ use crossterm::event::KeyCode;
 use skep_model::automation::Feature;
 use skep_model::overview::Overview;
 
-use super::pages::{Action, JUMPS, Kind, Page, Row, Target};
+use super::pages::{Action, JUMPS, Page};
+use super::row::{Kind, Row, Target};
 
 const MAX_LOADED_ROWS: usize = 5000;
 

@@ -6,7 +6,7 @@ use skep_model::overview::Tone;
 use skep_model::timeline::TimelineEntry;
 use tokio::sync::mpsc::Sender;
 
-use super::pages::{Row, Target};
+use super::row::{Row, Target};
 use super::state::News;
 use crate::api::{Api, escaped};
 use crate::time;

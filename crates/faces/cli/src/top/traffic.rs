@@ -3,7 +3,7 @@
 use skep_model::overview::{Overview, Tone, each};
 use skep_model::usage::RequestCounts;
 
-use super::pages::{Kind, Row, percent};
+use super::row::{Kind, Row, percent};
 
 /// The route is last, so that a narrow screen cuts it and not the numbers.
 pub(super) const COLUMNS: [&str; 5] = ["SERVICE", "REQ/S", "ERRORS", "LATENCY", "ROUTE"];

@@ -52,6 +52,9 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     let reports = BTreeMap::from_iter(requests.into_keys().zip(reports));
     let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports).await;
     explain_deploy(&view, &mut explanation, now());
+    if state.node().managers().leader.is_none() {
+        skep_monitor::leaderless::doubt_explanation(&mut explanation);
+    }
     Ok(Json(explanation))
 }
 

@@ -86,7 +86,10 @@ async fn feed(state: ServerState, focus: Option<String>, sender: mpsc::Sender<By
     let mut sent = Overview::default();
     while let Ok(place) = sender.reserve().await {
         let begun = Instant::now();
-        let Ok(overview) = observer.overview(focus.as_deref().map_or(Listed::All, Listed::Focus)) else { return };
+        let Ok(mut overview) = observer.overview(focus.as_deref().map_or(Listed::All, Listed::Focus)) else { return };
+        if state.node().managers().leader.is_none() {
+            skep_monitor::leaderless::doubt_overview(&mut overview);
+        }
         let Ok(message) = serde_json::to_string(&overview.since(&sent)) else {
             return tracing::error!("cannot encode the overview of the swarm");
         };

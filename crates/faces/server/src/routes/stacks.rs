@@ -78,12 +78,19 @@ fn asked_revision(view: &View, name: &str, query: &Params) -> Result<u64> {
 }
 
 async fn list(State(state): State<ServerState>) -> Result<Json<Vec<StackRow>>> {
-    Ok(Json(stacks::rows(&state.node().view()?, now())))
+    let mut rows = stacks::rows(&state.node().view()?, now());
+    if state.node().managers().leader.is_none() {
+        rows.iter_mut().map(|row| &mut row.health).for_each(skep_monitor::leaderless::doubt_state);
+    }
+    Ok(Json(rows))
 }
 
 async fn inspect(State(state): State<ServerState>, door: Door, Path(name): Path<String>) -> Result<Json<StackDetail>> {
     let view = state.node().view()?;
-    let detail = stacks::detail(&view, &name, now()).ok_or_else(|| no_stack(&name))?;
+    let mut detail = stacks::detail(&view, &name, now()).ok_or_else(|| no_stack(&name))?;
+    if state.node().managers().leader.is_none() {
+        skep_monitor::leaderless::doubt_state(&mut detail.stack.health);
+    }
     let rollback_to = rollback_target(&view, &name).unwrap_or(0);
     Ok(Json(StackDetail { rollback_to, may_deploy: may_deploy(&door.caller().role, &name), ..detail }))
 }

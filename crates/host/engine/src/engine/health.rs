@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_model::check::CHECK_TIMED_OUT;
 use skep_model::container::{ContainerConfig, HealthConfig};
 use skep_os::clock;
 use tokio_util::sync::CancellationToken;
-use skep_model::check::CHECK_TIMED_OUT;
 
 use super::Engine;
 use crate::container::*;

@@ -100,13 +100,9 @@ fn from_assigned_to_removed() {
 }
 
 #[test]
-fn the_only_exposed_port_is_reported_for_nginx_proxy_and_outlasts_the_container() {
-    for (variable, exposed, reported) in [
-        ("VIRTUAL_HOST=a", "3000/tcp 53/udp", Some(3000)),
-        ("VIRTUAL_HOST=a", "3000/tcp 3001/tcp", None),
-        ("HOST=a", "3000/tcp", None),
-    ] {
-        let mut stage = stage(|task| Arc::make_mut(&mut task.spec).container.env.push(variable.into()));
+fn the_only_exposed_port_is_reported_and_outlasts_the_container() {
+    for (exposed, reported) in [("3000/tcp 53/udp", Some(3000)), ("3000/tcp 3001/tcp", None)] {
+        let mut stage = stage(|_| {});
         let exposed_ports = exposed.split(' ').map(str::to_owned).collect();
         stage
             .check(known(ContainerFacts::Created), "ready:prepared, starting:starting, start")

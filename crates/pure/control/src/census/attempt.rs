@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use skep_model::pod_status::Failures;
-use skep_model::service::{DEFAULT_UPDATE_MONITOR, ServiceSpec};
-use skep_model::task::Task;
-use skep_model::task_end::LOST_WITH_HOST;
+use skep_model::service::{DEFAULT_UPDATE_MONITOR, Service, ServiceSpec};
+use skep_model::task::{RestartCondition, Task, TaskState};
+use skep_model::task_end::{LOST_WITH_HOST, has_failed};
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::View;
 
@@ -65,4 +65,18 @@ pub fn has_ended_with_host(view: &View, task: &Task) -> bool {
 pub fn start_allowance(spec: &ServiceSpec, usual: Duration) -> Duration {
     let start_period = spec.task.container.healthcheck.as_ref().map_or(0, |check| check.start_period);
     update_deadline(&spec.labels).ok().flatten().unwrap_or(usual).max(Duration::from_nanos(start_period.unsigned_abs()))
+}
+
+/// Whether the task's end is news for its owner. Many workers exit with 0 after a round of work, and count on their
+/// restart.
+pub fn has_crashed(service: &Service, task: &Task) -> bool {
+    /// Docker calls a start successful after this time.
+    const SHORTEST_ROUND: Duration = Duration::from_secs(10);
+    let (spec, restart) = (&service.spec, service.spec.task.restart.unwrap_or_default());
+    let has_done_a_round = task.status.state == TaskState::Complete
+        && task.ran_since.is_some_and(|since| task.status.at.since(since) >= SHORTEST_ROUND)
+        && (restart.condition, restart.max_attempts) == (RestartCondition::Any, 0)
+        && spec.endpoint.iter().all(|endpoint| endpoint.ports.is_empty())
+        && !skep_routes::selection::may_have_routes(spec);
+    has_failed(service, task) && !has_done_a_round
 }

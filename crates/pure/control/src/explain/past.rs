@@ -14,7 +14,7 @@ use skep_store::SlotKey;
 use super::advice::EXIT_0;
 use super::words::{count, hosts, span};
 use super::{ServiceContext, finding};
-use crate::census::{has_ended_with_host, has_failed, standing_rollback};
+use crate::census::{has_crashed, has_ended_with_host, standing_rollback};
 use crate::only_writer::own_storage;
 
 /// Time for which repeated failures, or one for lack of memory, make a running service unwell.
@@ -58,7 +58,7 @@ impl ServiceContext<'_> {
         let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
         let failed = self.with(|task| {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
-            is_current && has_failed(self.service, task) && self.now.since(task.status.at) < REMEMBERED
+            is_current && has_crashed(self.service, task) && self.now.since(task.status.at) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
         let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.cause() };

@@ -132,7 +132,7 @@ fn failing_tasks_are_grouped_by_error() {
         &[(
             Topic::Failing,
             "once.1 ended on n1: task: non-zero exit (3) (1 known failure, the last one 12 seconds ago). It is not started again: the restart condition is none.",
-            "See its output with `docker service logs once`. Try again with `docker service update --force once`.",
+            "See its output with `docker service logs once`, and its first crash with `skep timeline once`. Try again with `docker service update --force once`.",
         )],
     );
     let told = explain(&world, &ghost);

@@ -91,9 +91,16 @@ pub(crate) fn may_try_again(view: &View, service: &Service, task: &Task) -> bool
     !is_own_fault && dependencies_ready_at(view, service).is_some()
 }
 
-/// Whether a failure at this time is no sign of a crash loop: a deploy has succeeded since, or waits for a dependency.
+/// Whether a failure at this time is no sign of a crash loop: its deploy has succeeded, or waits for a dependency.
 pub fn is_forgiven(view: &View, service: &Service, task: &Task, at: Timestamp) -> bool {
     let Some(stack) = stack_of(service).and_then(|stack| view.get::<Stack>(stack)) else { return false };
-    stack.status.ended.values().any(|ended| ended.outcome == Outcome::Deployed && ended.at > at)
+    let had_begun = |number: u64| {
+        view.get::<Revision>(&Revision::key(stack.name, number)).is_some_and(|revision| revision.meta.created_at <= at)
+    };
+    stack
+        .status
+        .ended
+        .iter()
+        .any(|(number, ended)| ended.outcome == Outcome::Deployed && ended.at > at && had_begun(*number))
         || may_try_again(view, service, task)
 }

@@ -10,24 +10,24 @@ use skep_model::task::Task;
 use skep_model::verdict::{
     CHECK_LABEL, FaultSeverity, FaultSource, PageAnswer, ProofState, ReleaseProof, SiteFault, SiteVerdict,
 };
-use skep_model::{STACK_LABEL, Timestamp};
+use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_store::View;
 
 use super::sight::{PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
 use super::sites::Site;
-use super::traffic::Window;
+use super::traffic::{Versions, Window};
 use crate::census::{Census, start_allowance};
 use crate::explain::probes::{Target, unreachable};
 use crate::explain::ways;
 use crate::explain::words::{hosts, names};
-use crate::stacks::{dependencies_ready_at, is_healthy, rollout_of};
+use crate::stacks::{dependencies_ready_at, is_healthy, restarted_dependencies, rollout_of};
 
 /// Time after which a site whose new tasks do not answer is down.
 const SLOW_START: Duration = Duration::from_secs(15);
-/// Times that a release gets: if its answer is wrong, if it may be warming up, and if it listens on no port yet.
+/// Times that a release gets: if its answer is wrong, if it may be warming up, and if it is plainly still starting.
 const WRONG_ANSWER: Duration = Duration::from_secs(10);
 const WARMING_UP: Duration = Duration::from_secs(45);
-const NOT_LISTENING: Duration = Duration::from_mins(3);
+const LONG_START: Duration = Duration::from_mins(3);
 
 pub(super) struct Case<'a> {
     pub(super) view: &'a View,
@@ -54,12 +54,18 @@ impl<'a> Case<'a> {
         self.learn(&mut verdict);
         window.follow(self.release, self.now);
         verdict.fault = self.fault_of_route().or_else(|| self.fault_of_tasks());
-        let is_unsettled = self.release.is_some() && self.stack_settles_at() > self.now;
-        if verdict.fault.is_some() || self.serving().next().is_none() || is_unsettled {
+        let stored = self.before.fault.as_ref().filter(|fault| fault.source == FaultSource::Traffic);
+        let has_other_cause = verdict.fault.is_some() || self.serving().next().is_none();
+        let is_unsettled = stored.is_none() && self.release.is_some() && self.stack_settles_at() > self.now;
+        let is_needed =
+            |id: &ServiceId| restarted_dependencies(self.view, self.service).iter().any(|other| other.id == *id);
+        if window.is_outdated(|| self.versions(), is_needed) || has_other_cause || is_unsettled {
             window.discount(if self.release.is_some() { RELEASE_PERIOD * 2 } else { PERIOD }, self.now);
-        } else {
-            verdict.fault = window.fault(&self.service.spec.name, self.before.fault.as_ref(), self.now);
         }
+        if !has_other_cause {
+            verdict.fault = window.fault(&self.service.spec.name, stored, self.now);
+        }
+        let is_in_doubt = window.is_in_doubt(verdict.fault.as_ref(), self.now);
         if let Some(begun) = self.release {
             let known = self.before.release.as_ref().filter(|release| release.begun == begun);
             let was_down = known.map_or_else(|| self.was_down(), |release| release.was_down);
@@ -74,10 +80,24 @@ impl<'a> Case<'a> {
             {
                 fault.severity = FaultSeverity::Down;
             }
-            let state = if has_failed && was_down { ProofState::Passed } else { state };
+            let state = match state {
+                ProofState::Failed { .. } if was_down => ProofState::Passed,
+                ProofState::Passed if is_in_doubt => ProofState::Pending(String::new()),
+                other => other,
+            };
             verdict.release = Some(ReleaseProof { begun, was_down, state });
         }
         verdict
+    }
+
+    fn versions(&self) -> Versions {
+        let oldest = |service: &Service| {
+            let running = self.view.tasks_of_service(&service.id).filter(|task| self.view.is_up(task));
+            Some((service.id.clone(), running.min_by_key(|task| task.meta.created_at)?.spec_version))
+        };
+        let others =
+            self.view.services_of(self.stack()).map(Arc::as_ref).filter(|other| !self.view.is_scheduled(&other.spec));
+        others.chain([self.service]).filter_map(oldest).collect()
     }
 
     /// The tasks that get visitors.
@@ -155,7 +175,7 @@ impl<'a> Case<'a> {
         }
         let early =
             unwell.iter().filter(|sight| !sight.has_started).find_map(|sight| sight.trouble_for(RELEASE_PERIOD));
-        let severity = before.map_or(FaultSeverity::Starting, |fault| fault.severity);
+        let severity = self.before.fault.as_ref().map_or(FaultSeverity::Starting, |fault| fault.severity);
         early.map(|trouble| fault(severity, FaultSource::Tasks, &self.describe(trouble))).or_else(|| before.cloned())
     }
 
@@ -210,8 +230,17 @@ impl<'a> Case<'a> {
         let usual = match sight.trouble_for(Duration::ZERO) {
             Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => WRONG_ANSWER,
             _ if sight.has_started => WRONG_ANSWER,
+            Some(Trouble::PortClosed(_)) if sight.open_ports().any(|port| Some(port) == self.before.main_port) => {
+                WRONG_ANSWER
+            }
+            // Waiting costs no visitor anything here.
+            Some(Trouble::Answer { answer: PageAnswer::Status(502 | 503), .. })
+                if !self.before.has_served || self.serving().any(|(_, other)| other.is_well()) =>
+            {
+                LONG_START
+            }
             Some(Trouble::RouteClosed(_) | Trouble::PortClosed(_)) if sight.listeners.iter().all(Vec::is_empty) => {
-                NOT_LISTENING
+                LONG_START
             }
             Some(_) | None => WARMING_UP,
         };

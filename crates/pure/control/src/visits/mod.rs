@@ -182,7 +182,9 @@ impl Visitor {
             let is_over = release.is_none() && !is_going_back(view, service);
             let is_needed = !view.tasks_of_service(&service.id).any(|task| view.is_up(task));
             let is_well = |task: &Task| self.sights.get(&task.id).is_some_and(Sight::is_well);
-            round.changes.extend(end_probations(view, service, |task| is_over || is_needed || is_well(task)));
+            round.changes.extend(end_probations(view, service, |task| {
+                is_over || is_needed || !verdict.has_served || is_well(task)
+            }));
             if release.is_some() {
                 round.has_come(now.plus(RELEASE_PERIOD), now);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::explain::Listener;
-use skep_model::service::{Protocol, Service};
+use skep_model::service::{Protocol, PublishMode, Service};
 use skep_model::task::Task;
 use skep_model::verdict::{PageAnswer, SiteVerdict, is_server_fault};
 
@@ -155,10 +155,12 @@ impl Sight {
             (self.pages, self.state) = (pages, State::Unknown);
         }
         let published = Target::published(service).filter(|target| target.protocol == Protocol::Tcp);
-        // An old task does not get the ports that its service has had since.
-        let published = BTreeSet::from_iter(
-            published.map(|target| target.port).filter(|port| task.ports.iter().any(|own| own.target_port == *port)),
-        );
+        // The mesh leads to an old task by the service's present ports. Those of a host stay as they were.
+        let leads_to_task =
+            |port: &u16| task.ports.iter().any(|own| own.target_port == *port || own.mode == PublishMode::Ingress);
+        let published = BTreeSet::from_iter(published.map(|target| target.port).filter(leads_to_task));
+        let has_other_way =
+            !site.routed.is_empty() || Target::published(service).any(|target| target.protocol != Protocol::Tcp);
         let is_refused = self.answers.iter().any(|(_, answer)| *answer == PageAnswer::Refused);
         self.wants_listeners = is_awaited || is_refused || !published.is_empty() || !silent_ports.is_empty();
         // A host of an older release never tells the listeners.
@@ -171,7 +173,7 @@ impl Sight {
         let closed = self.listeners.as_ref().and_then(|_| {
             let of_route = silent_ports.into_iter().find(|port| !self.listens_on(*port)).map(Trouble::RouteClosed);
             let needed = match verdict.main_port.filter(|port| published.contains(port)) {
-                None if site.routed.is_empty() && !published.iter().any(|port| self.listens_on(*port)) => {
+                None if !has_other_way && !published.iter().any(|port| self.listens_on(*port)) => {
                     published.first().copied()
                 }
                 main => main.filter(|port| !self.listens_on(*port)),
@@ -208,7 +210,7 @@ impl Sight {
             let url = page.url();
             match answer {
                 PageAnswer::Refused => Some(Trouble::RouteClosed(page.server.port)),
-                PageAnswer::Status(403 | 404) if verdict.pages.contains(&url) => {
+                PageAnswer::Status(400 | 403 | 404) if verdict.pages.contains(&url) => {
                     Some(Trouble::Answer { url, answer: answer.clone() })
                 }
                 PageAnswer::Status(status) if !is_server_fault(*status) => None,

@@ -78,6 +78,21 @@ impl Page {
         Some(Self { server, host: host.replace('*', "www"), path, is_secure: router.traffic == Traffic::Https })
     }
 
+    /// A published port may speak any protocol, so it gets a request only if the label names a path.
+    fn of_published_port(service: &Service) -> Option<Self> {
+        let SiteCheck::Path(path) = SiteCheck::read(&service.spec.labels).ok()? else { return None };
+        let ports = service.spec.ingress_ports().filter(|port| port.protocol == Protocol::Tcp);
+        let server = Server {
+            location: Location::Pool(service.spec.name.clone()),
+            port: ports.map(|port| port.target_port).min()?,
+            weight: 1,
+            scheme: Scheme::Http,
+            transport: Arc::default(),
+            health_check: None,
+        };
+        Some(Self { server, host: "localhost".to_owned(), path, is_secure: false })
+    }
+
     /// Of the pages of one port, the lowest is asked for.
     fn rank(&self) -> impl Ord {
         (self.path.len(), !self.is_secure, self.host.len(), &self.host)
@@ -126,6 +141,10 @@ impl Sites {
             if has_routes {
                 let routers = routers_of.remove(service.spec.name.as_str()).unwrap_or_default();
                 site.obstacle = crate::explain::routes::obstacle(view, config, service, &routers);
+            }
+            if !has_routes && let Some(page) = Page::of_published_port(service) {
+                site.network = view.ingress_network().map(|network| network.id.clone());
+                site.routed.insert(page.server.port, Some(page));
             }
             if !is_published && let Some(routed) = routing.services.get(&service.id) {
                 let is_named = routed.labels.is_empty()

@@ -1,13 +1,15 @@
 //! Judges a service by what the proxies have answered to its visitors. Requests that were the client's fault count
 //! neither way, so a scanner can neither raise nor hide a fault.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use skep_model::Timestamp;
 use skep_model::load::{Attempts, Comparison};
 use skep_model::usage::RequestCounts;
 use skep_model::verdict::{FaultSeverity, FaultSource, SiteFault};
+use skep_model::{ServiceId, Timestamp};
+
+use super::sight::RELEASE_PERIOD;
 
 /// The last requests are those of this time, or older ones up to [`ENOUGH_REQUESTS`].
 const RECENT: Duration = Duration::from_secs(15);
@@ -18,20 +20,32 @@ const INCIDENT: Duration = Duration::from_secs(8);
 const MIN_ERRORS: u64 = 5;
 const DEGRADED_RATE: f64 = 0.1;
 const DOWN_RATE: f64 = 0.5;
+/// Longest time for which a deploy waits to see whether its first errors go on.
+const LONGEST_DOUBT: Duration = Duration::from_secs(30);
 
+/// The template of the oldest running task, for each service of a stack.
+pub(super) type Versions = BTreeMap<ServiceId, u64>;
+
+#[derive(Default)]
 pub(super) struct Window {
     /// The hosts' reports, oldest first.
     reports: VecDeque<(Timestamp, Attempts)>,
-    opened_at: Timestamp,
+    /// Until this time, too few reports have come to lift a stored fault.
+    undecided_until: Timestamp,
     /// Reports until this time may have errors whose cause is over.
     skips_until: Timestamp,
-    /// The release that is under way, and the last requests before it.
-    baseline: Option<(Timestamp, Attempts)>,
+    /// The beginning of the release that is under way.
+    release: Option<Timestamp>,
+    /// The last requests outside a release.
+    baseline: Attempts,
+    doubted_since: Option<Timestamp>,
+    /// The versions that have caused the errors.
+    versions: Option<Versions>,
 }
 
 impl Window {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { reports: VecDeque::new(), opened_at: now, skips_until: Timestamp::ZERO, baseline: None }
+        Self { undecided_until: now.plus(RECENT * 2), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, counts: RequestCounts, now: Timestamp) {
@@ -45,7 +59,7 @@ impl Window {
     pub(super) fn discount(&mut self, period: Duration, now: Timestamp) {
         self.reports.clear();
         self.skips_until = now.plus(period);
-        self.opened_at = Timestamp::ZERO;
+        self.undecided_until = now.plus(period * 2);
     }
 
     pub(super) fn follow(&mut self, release: Option<Timestamp>, now: Timestamp) {
@@ -56,19 +70,48 @@ impl Window {
             }
             self.reports.pop_front();
         }
-        if release != self.baseline.map(|(begun, _)| begun) {
-            self.baseline = release.map(|begun| (begun, self.sum()));
-            self.discount(super::sight::RELEASE_PERIOD / 2, now);
+        if self.release.is_none() && !self.reports.is_empty() {
+            self.baseline = self.sum();
+        }
+        if release != self.release {
+            (self.release, self.doubted_since) = (release, None);
+            // Reports come more often in a release.
+            self.skips_until = self.skips_until.min(now.plus(RELEASE_PERIOD));
         }
     }
 
+    /// Whether a service has got new tasks since the errors began, which may have ended them. A service that was not
+    /// there counts only if it `is_needed`.
+    pub(super) fn is_outdated(
+        &mut self,
+        present: impl FnOnce() -> Versions,
+        is_needed: impl Fn(&ServiceId) -> bool,
+    ) -> bool {
+        let earlier = self.versions.take();
+        if self.sum().errors == 0 {
+            return false;
+        }
+        let present = present();
+        let mut known = earlier.unwrap_or_else(|| present.clone());
+        let has_changed =
+            present.iter().any(|(id, version)| known.get(id).map_or_else(|| is_needed(id), |old| old != version));
+        known.extend(present);
+        self.versions = Some(known);
+        has_changed
+    }
+
     fn sum(&self) -> Attempts {
-        let all = || self.reports.iter().map(|(_, attempts)| attempts);
+        self.sum_after(Timestamp::ZERO)
+    }
+
+    fn sum_after(&self, time: Timestamp) -> Attempts {
+        let all = || self.reports.iter().filter(|(at, _)| *at > time).map(|(_, attempts)| attempts);
         Attempts { requests: all().map(|part| part.requests).sum(), errors: all().map(|part| part.errors).sum() }
     }
 
-    fn errors_span(&self) -> Duration {
-        let mut times = self.reports.iter().filter(|(_, attempts)| attempts.errors > 0).map(|(at, _)| *at);
+    fn errors_span_after(&self, time: Timestamp) -> Duration {
+        let mut times =
+            self.reports.iter().filter(|(at, attempts)| *at > time && attempts.errors > 0).map(|(at, _)| *at);
         times.next().zip(times.next_back()).map_or(Duration::ZERO, |(first, last)| last.since(first))
     }
 
@@ -77,14 +120,18 @@ impl Window {
         let before = before.filter(|fault| fault.source == FaultSource::Traffic);
         let recent = self.sum();
         let is_failing = match before {
-            // A new leader has not seen enough yet.
-            Some(_) if now.since(self.opened_at) < RECENT * 2 => return before.cloned(),
+            Some(_) if now < self.undecided_until => return before.cloned(),
             Some(_) => recent.error_rate() >= DEGRADED_RATE / 2.0,
             None => {
-                recent.errors >= MIN_ERRORS && recent.error_rate() >= DEGRADED_RATE && self.errors_span() >= INCIDENT
+                recent.errors >= MIN_ERRORS
+                    && recent.error_rate() >= DEGRADED_RATE
+                    && self.errors_span_after(Timestamp::ZERO) >= INCIDENT
             }
         };
-        let severity = if recent.error_rate() >= DOWN_RATE { FaultSeverity::Down } else { FaultSeverity::Degraded };
+        // A rate near the limit must not make the state flap.
+        let was_down = before.is_some_and(|fault| fault.severity == FaultSeverity::Down);
+        let down_rate = if was_down { DOWN_RATE / 2.0 } else { DOWN_RATE };
+        let severity = if recent.error_rate() >= down_rate { FaultSeverity::Down } else { FaultSeverity::Degraded };
         is_failing.then(|| {
             before.filter(|fault| fault.severity == severity).cloned().unwrap_or_else(|| SiteFault {
                 severity,
@@ -100,15 +147,30 @@ impl Window {
         })
     }
 
+    /// Whether a deploy must wait for more requests: to see if its errors go on, or if a stored fault is over.
+    pub(super) fn is_in_doubt(&mut self, fault: Option<&SiteFault>, now: Timestamp) -> bool {
+        let Some(begun) = self.release else { return false };
+        if fault.is_some_and(|fault| fault.source == FaultSource::Traffic) {
+            return now < self.undecided_until;
+        }
+        let last = self.sum_after(begun.plus(RELEASE_PERIOD).max(now.minus(INCIDENT)));
+        let is_worse = last.error_rate() > (2.0 * self.baseline.error_rate()).min(DEGRADED_RATE);
+        // The reports that a change has made it skip may hide errors.
+        (is_worse || (self.doubted_since.is_some() && now < self.undecided_until))
+            && now.since(*self.doubted_since.get_or_insert(now)) < LONGEST_DOUBT
+    }
+
     /// Returns a sentence if visitors get clearly more errors than before the release.
     pub(super) fn regression(&self) -> Option<String> {
-        let (new, (_, old)) = (self.sum(), self.baseline?);
+        // The first report has requests from before the release.
+        let begun = self.release?.plus(RELEASE_PERIOD);
+        let (new, old, span) = (self.sum_after(begun), self.baseline, self.errors_span_after(begun));
         let is_clear = if old.requests < MIN_ERRORS {
-            new.error_rate() >= DOWN_RATE
+            new.error_rate() >= DOWN_RATE || span >= INCIDENT
         } else {
             Comparison { new, old }.speaks_against_canary()
         };
-        let is_lasting = self.errors_span() >= super::sight::RELEASE_PERIOD * 3 / 2;
+        let is_lasting = span >= RELEASE_PERIOD * 3 / 2;
         (is_clear && is_lasting && new.errors >= MIN_ERRORS && new.error_rate() >= DEGRADED_RATE).then(|| {
             format!(
                 "They got {} errors in {} requests, against {} in {} before the deploy.",

@@ -14,7 +14,7 @@ use skep_model::service::Service;
 use skep_model::stack::{Content, Outcome, Phase, Stack};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
-use skep_model::verdict::ProofState;
+use skep_model::verdict::{FaultSeverity, FaultSource, ProofState};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -108,6 +108,10 @@ fn unserved(view: &View, stack: &str) -> (bool, Vec<String>) {
         let stayed_down =
             verdict.outage().is_some() && verdict.release.as_ref().is_some_and(|release| release.was_down);
         is_down |= stayed_down && (verdict.has_served || skep_routes::selection::may_have_routes(&service.spec));
+        is_down |= verdict
+            .fault
+            .as_ref()
+            .is_some_and(|fault| (fault.source, fault.severity) == (FaultSource::Traffic, FaultSeverity::Down));
         notes.extend(
             verdict
                 .fault

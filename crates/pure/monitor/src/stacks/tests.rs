@@ -121,8 +121,8 @@ fn an_update_a_pause_and_a_rollback_of_a_service_show_in_its_stack() {
     for (state, shown) in [
         (UpdateState::Updating, "updating, updating"),
         (UpdateState::Paused, "paused, paused, task-failing/shop_web"),
-        (UpdateState::RollbackStarted, "rolling back, rolling back"),
-        (UpdateState::RollbackCompleted, "rolled back, rolled back"),
+        (UpdateState::RollbackStarted, "rolling back, rolling back, task-failing/shop_web"),
+        (UpdateState::RollbackCompleted, "rolled back, rolled back, task-failing/shop_web"),
         (UpdateState::Completed, "stopped, stopped"),
     ] {
         let status = Some(UpdateStatus { state, started_at: NOW, completed_at: None, message: String::new() });

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use skep_model::overview::Tone;
 use skep_model::task::{Task, TaskState};
-use skep_model::task_end::has_failed;
+
+use skep_control::census::has_crashed;
 use skep_model::task_error::{OOM_KILLED, START_FAILED, UNHEALTHY};
 use skep_model::timeline::TimelineEntry;
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
@@ -94,7 +95,7 @@ fn failures(view: &View, old: &Task, new: &Task) -> Option<(u64, String)> {
     let status = &new.status;
     let has_failed = view
         .service(&new.service_id)
-        .map_or(status.state.is_failure(), |service| has_failed(&view.effective(service), new));
+        .map_or(status.state.is_failure(), |service| has_crashed(&view.effective(service), new));
     if old.status.state.is_terminal() || !has_failed {
         return None;
     }

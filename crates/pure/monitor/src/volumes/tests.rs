@@ -94,6 +94,11 @@ impl Swarm {
         let keys = alerts::problems(&overview, &[], &self.view().settings(), now).into_keys();
         Vec::from_iter(keys.filter(|key| !key.starts_with("node-down") && key != alerts::NO_LEADER)).join(" ")
     }
+
+    /// No agent starts the task here, which is an alert of its own after a while.
+    fn alerts_about_data(&self, now: Timestamp) -> String {
+        Vec::from_iter(self.alerts(now).split(' ').filter(|key| *key != "task-failing/db")).join(" ")
+    }
 }
 
 #[test]

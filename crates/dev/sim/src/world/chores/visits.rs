@@ -1,4 +1,5 @@
-//! The leader's checks of sites (after the crate `observer`). Tasks answer at once, and at times wrongly until the calm.
+//! The leader's checks of sites (after the crate `observer`). Tasks answer at once, and at times wrongly until the
+//! calm.
 
 use std::time::Duration;
 

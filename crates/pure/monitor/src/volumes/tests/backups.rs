@@ -75,29 +75,35 @@ fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
     let run = swarm.report_job("first", JobState::Failed("the target is full".into())).unwrap();
     assert_eq!((&*run.state, run.ended_at.is_empty()), ("failed", false));
     assert!(run.jobs.iter().any(|job| job.volume == "data" && job.error.contains("is full")), "{run:?}");
-    assert!(swarm.alerts(NOW).contains("backup-failed/data"), "{}", swarm.alerts(NOW));
+    assert!(swarm.alerts_about_data(NOW).contains("backup-failed/data"), "{}", swarm.alerts_about_data(NOW));
     assert_eq!(swarm.row().job, None);
 
     swarm.start_backup("second");
     let job = swarm.report_job("second", saved(swarm.view())).unwrap().jobs.pop().unwrap();
     assert_eq!(job.progress, "saved as snapshot 01234567 (2 KiB, 1 KiB added, paused for under a second)");
-    assert!(!swarm.alerts(NOW).contains("/data"), "{}", swarm.alerts(NOW));
+    assert!(!swarm.alerts_about_data(NOW).contains("/data"), "{}", swarm.alerts_about_data(NOW));
     assert_eq!(swarm.row().backup.unwrap().state, "ok");
 
     let upkeep = swarm.row().job.unwrap();
     swarm.report_job(&upkeep.run_id, JobState::Failed("a pack is damaged".into()));
-    assert!(swarm.alerts(NOW).contains("backup-upkeep-failed/data"), "{}", swarm.alerts(NOW));
+    assert!(swarm.alerts_about_data(NOW).contains("backup-upkeep-failed/data"), "{}", swarm.alerts_about_data(NOW));
 }
 
 #[test]
 fn a_backup_is_overdue_when_it_is_late_and_when_it_has_no_target() {
     let mut swarm = Swarm::settled();
     swarm.label("skep.backup", "@every 1h");
-    assert_eq!((&*swarm.alerts(NOW), &*swarm.row().backup.unwrap().state), ("backup-overdue/data", "no-target"));
+    assert_eq!(
+        (&*swarm.alerts_about_data(NOW), &*swarm.row().backup.unwrap().state),
+        ("backup-overdue/data", "no-target")
+    );
     swarm.set_target(Some("@every 1h"));
     assert_eq!(swarm.row().backup.unwrap().next_due, Timestamp::from_secs(3600).to_string());
-    assert_eq!(swarm.alerts(Timestamp::from_secs(7199)), "");
-    assert_eq!(swarm.alerts(Timestamp::from_secs(7200)), format!("backup-overdue/{SWARM_STATE} backup-overdue/data"));
+    assert_eq!(swarm.alerts_about_data(Timestamp::from_secs(7199)), "");
+    assert_eq!(
+        swarm.alerts_about_data(Timestamp::from_secs(7200)),
+        format!("backup-overdue/{SWARM_STATE} backup-overdue/data")
+    );
 }
 
 #[test]
@@ -105,14 +111,17 @@ fn a_standby_is_an_alert_while_it_is_stale_failing_or_absent() {
     let mut swarm = Swarm::settled();
     swarm.label("skep.volume.standby", "1m");
     let later = NOW.plus(Duration::from_mins(5));
-    assert_eq!([swarm.alerts(NOW), swarm.alerts(later)], ["", "standby-failing/data"]);
-    assert_eq!((&*swarm.report_standby(None, None), &*swarm.alerts(later)), ("copying", ""));
+    assert_eq!([swarm.alerts_about_data(NOW), swarm.alerts_about_data(later)], ["", "standby-failing/data"]);
+    assert_eq!((&*swarm.report_standby(None, None), &*swarm.alerts_about_data(later)), ("copying", ""));
     assert_eq!(swarm.report_standby(Some(NOW), Some("no room")), "failing");
-    assert_eq!(swarm.alerts(NOW), "standby-failing/data");
+    assert_eq!(swarm.alerts_about_data(NOW), "standby-failing/data");
     assert_eq!(swarm.report_standby(Some(NOW), None), "ready");
-    assert_eq!([swarm.alerts(NOW), swarm.alerts(later)], ["", "standby-failing/data"]);
+    assert_eq!([swarm.alerts_about_data(NOW), swarm.alerts_about_data(later)], ["", "standby-failing/data"]);
     swarm.apply([Change::RemoveNode { node_id: id("n2") }]);
-    assert_eq!((&*swarm.row().standby.unwrap().state, &*swarm.alerts(NOW)), ("absent", "standby-failing/data"));
+    assert_eq!(
+        (&*swarm.row().standby.unwrap().state, &*swarm.alerts_about_data(NOW)),
+        ("absent", "standby-failing/data")
+    );
 }
 
 #[test]
@@ -126,5 +135,5 @@ fn a_lost_home_names_the_standby_and_a_failover_is_an_alert() {
     let mut status = swarm.view().get::<Volume>("data").unwrap().status.clone();
     status.failover = Some(Failover { at: NOW, from: id("n1"), moment: NOW });
     swarm.apply([swarm.view().put(Resource::with_status("data", swarm.spec(), status))]);
-    assert_eq!(swarm.alerts(NOW), "volume-failover/data volume-waiting/data");
+    assert_eq!(swarm.alerts_about_data(NOW), "volume-failover/data volume-waiting/data");
 }
