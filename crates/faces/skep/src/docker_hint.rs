@@ -29,7 +29,10 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
         Some((_, known)) => format!("{first} {}", word(2).filter(|second| is_among(second, known))?),
         None => is_among(first, COMMANDS).then(|| first.to_owned())?,
     };
-    Some(format!("`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`"))
+    let own = if first == "logs" { ", or `skep stack logs`" } else { "" };
+    Some(format!(
+        "`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`{own}"
+    ))
 }
 
 #[cfg(test)]

@@ -107,6 +107,7 @@ impl World {
         let spec_version = self.store.read().service(&id).expect("it was made").spec_version;
         let tasks = (1..=tasks).map(|slot| {
             Change::CreateTask(Box::new(NewTask {
+                is_on_probation: false,
                 id: TaskId::from_bits(skep_control::IdSource::next_id(&mut self.ids)),
                 service_id: id.clone(),
                 spec_version,

@@ -4,6 +4,8 @@ pub mod containers;
 pub(crate) mod pod_calls;
 pub(crate) mod route_sets;
 
+pub(crate) mod takings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
@@ -16,10 +18,10 @@ use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
-use skep_model::verdict::{SiteVerdict, TAKE_LABEL};
+use skep_model::verdict::SiteVerdict;
 use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::certificates::{self, Issuer};
-use skep_routes::claims::{self, Claims};
+
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
 use skep_routes::{Files, selection};
@@ -43,6 +45,8 @@ pub struct Routing {
     pub(crate) networks: BTreeSet<NetworkId>,
     /// True while the proxies get their routes and certificates, and the proxy that they replace has the ports.
     is_prepared: bool,
+    /// True if all [`takings`] count as done.
+    is_after_takings: bool,
     config: OnceLock<Arc<Config>>,
 }
 
@@ -54,7 +58,17 @@ impl Routing {
 
     /// Computes the routing that other settings of the proxy would give.
     pub fn with_settings(view: &View, settings: Labels) -> Self {
-        let mut routing = Self { settings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
+        Self::compute(view, settings, false)
+    }
+
+    /// Computes the routing by which services are checked before they get the domains that they take.
+    pub(crate) fn after_takings(view: &View) -> Self {
+        Self::compute(view, view.only::<ProxySettings>().0, true)
+    }
+
+    fn compute(view: &View, settings: Labels, is_after_takings: bool) -> Self {
+        let mut routing =
+            Self { settings, is_after_takings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
         let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
         let has_containers = view.nodes().any(|node| !node.description.containers.is_empty());
         if !candidates.is_empty() || !routing.settings.is_empty() || has_containers || route_sets::exist(view) {
@@ -73,10 +87,12 @@ impl Routing {
             let node = node.as_ref().filter(|node| !node.description.containers.is_empty())?;
             Some((node.description.containers.clone(), node.manager.is_some()))
         };
-        let default_port =
-            |resource: &Option<Arc<Resource>>| resource.as_ref()?.of_kind::<SiteVerdict>()?.spec.default_port;
+        let learned = |resource: &Option<Arc<Resource>>| {
+            let verdict = resource.as_ref()?.of_kind::<SiteVerdict>()?.spec;
+            Some((verdict.default_port, verdict.has_served))
+        };
         matches!(&event.object, Object::Node(old, new) if reported(old) != reported(new))
-            || matches!(&event.object, Object::Resource(old, new) if default_port(old) != default_port(new))
+            || matches!(&event.object, Object::Resource(old, new) if learned(old) != learned(new))
             || event.is_about::<ProxySettings>()
             || event.is_about::<settings::Settings>()
             || event.is_about::<Account>()
@@ -88,10 +104,16 @@ impl Routing {
     fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
         let settings = Settings::parse(&self.settings, &Files::new());
         let take_over = Stage::of(&self.settings);
+        let takings = takings::all(view);
+        let without_routes = Vec::from_iter(
+            takings
+                .iter()
+                .map(|taking| if taking.is_done || self.is_after_takings { &taking.giver } else { &taking.taker }),
+        );
         // The labels of a replaced proxy have become settings.
         let labels_of = |service: &&Arc<Service>| match take_over {
             Some((replaced, _)) if replaced == service.spec.name => Labels::new(),
-            _ if taker(view, service).is_some() => {
+            _ if without_routes.contains(&&service.id) => {
                 // Other services may use its middlewares.
                 let mut labels = selection::public_labels(&service.spec, &settings);
                 labels.retain(|key, _| key.starts_with("traefik.http.middlewares."));
@@ -128,7 +150,8 @@ impl Routing {
                 labels.clear();
             }
             labels.extend(selection::east_west_labels(&service.spec));
-            if !labels.is_empty() {
+            // The leader needs an address on the network of a taker, to check it.
+            if !labels.is_empty() || takings::awaited_giver(view, service).is_some() {
                 self.add(view, service, labels, &settings);
             }
         }
@@ -365,23 +388,4 @@ fn default_port(view: &View, service: &Service) -> Option<u16> {
         return None;
     }
     remembered.or_else(|| exposed_port(view, service))
-}
-
-/// Returns the service of another stack that has taken all domains of this one. It does so once a task has run.
-pub(crate) fn taker<'a>(view: &'a View, service: &Service) -> Option<&'a Arc<Service>> {
-    struct Takers(Vec<ServiceId>);
-    let takers = view.derived(|view| {
-        let labelled = view.services().filter(|service| service.spec.labels.contains_key(TAKE_LABEL));
-        let has_run = |service: &&Arc<Service>| {
-            view.tasks_of_service(&service.id).any(|task| task.ran_since.is_some())
-                || view.verdict(&service.id).is_some_and(|verdict| verdict.has_served)
-        };
-        Takers(labelled.filter(has_run).map(|service| service.id.clone()).collect())
-    });
-    let claims_of = |spec| Claims::of(spec, &Settings::parse(&view.only::<ProxySettings>().0, &Files::new()));
-    let mut candidates = takers.0.iter().filter_map(|id| view.service(id));
-    candidates.find(|taker| {
-        claims::names(&taker.spec, TAKE_LABEL, &service.spec)
-            && claims_of(&taker.spec).covers(&claims_of(&service.spec))
-    })
 }

@@ -5,12 +5,13 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::{CREATE, Inbox};
 
-const LOOPS: [&str; 12] = [
+const LOOPS: [&str; 14] = [
     "alerts",
     "certificates",
     "decisions",
     "dispatcher",
     "git",
+    "heartbeat",
     "image-updates",
     "kubernetes-cleanup",
     "managers",
@@ -18,6 +19,7 @@ const LOOPS: [&str; 12] = [
     "run-output",
     "scheduled-commands",
     "state-format",
+    "visits",
 ];
 
 #[test]

@@ -97,8 +97,8 @@ fn each_is_named(breakages: &[Breakage]) {
     }
     eventually(ROUNDS, "every breakage is named in all three", || {
         let (stack, alerts) = (api(&shell, "/skep/stacks/shop"), shell.sh("skep alert ls").ok());
-        for row in stack["Services"].as_array().unwrap().iter().map(|member| &member["Service"]) {
-            let name = row["Name"].as_str().unwrap();
+        for row in stack["Services"].as_array().expect("a list").iter().map(|member| &member["Service"]) {
+            let name = row["Name"].as_str().expect("a text");
             let Some((cause, broken_at, last)) = open.get_mut(name) else { continue };
             match lack(&shell, name, cause, &row["Health"], &alerts) {
                 Some(lack) if lack == *last => {}

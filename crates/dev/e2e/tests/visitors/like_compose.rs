@@ -81,7 +81,7 @@ fn generated_projects_end_as_under_compose() {
     let seeds = std::env::var("SKEP_PROJECT_SEEDS").unwrap_or("0..4".to_owned());
     let (first, end) = seeds.split_once("..").expect("FIRST..END");
     for seeds in Vec::from_iter(first.parse::<u64>().unwrap()..end.parse().unwrap()).chunks(4) {
-        std::thread::scope(|scope| seeds.iter().for_each(|seed| _ = scope.spawn(|| compare(&shell, &engine, *seed))));
+        std::thread::scope(|scope| seeds.iter().for_each(|seed| _ = scope.spawn(|| compare(&shell, engine, *seed))));
     }
 }
 

@@ -33,7 +33,7 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
 }
 
 #[test]
-fn a_wrong_label_and_errors_on_another_page_are_rolled_back_too() {
+fn a_wrong_label_is_rolled_back_too() {
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Project::new(&shell, "shop", SHOP);
     shop.deploy(0);
@@ -44,10 +44,38 @@ fn a_wrong_label_and_errors_on_another_page_are_rolled_back_too() {
         has(&shop.deploy(3), &[cause]);
         in_time(&shell, "get shop.test", "hello");
     }
-    shop.write("compose.yaml", SHOP);
+}
+
+#[test]
+fn a_release_that_fails_a_rare_visitor_is_rolled_back_at_each_try() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", SHOP);
+    shop.deploy(0);
     // So few requests bring no verdict within the monitor period.
-    let _visitor = Following::start(shell.script("while :; do get shop.test/cgi-bin/cart || true; sleep 1; done"));
-    has(&shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy"), &["before the deploy"]);
+    let _visitor = Following::start(shell.script("while :; do get shop.test/cgi-bin/cart || true; sleep 3; done"));
+    for _ in 0..3 {
+        has(
+            &shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s"),
+            &["before the deploy"],
+        );
+    }
+}
+
+#[test]
+fn a_gateway_may_fail_until_its_new_backend_listens() {
+    const GATEWAY: &str = r#"
+services:
+  web:
+    image: site
+    depends_on: [app]
+    environment: {BEFORE: "timeout 2 wget -qO /dev/null app:8080 || STATUS=502"}
+    labels: {skep.http: "http://shop.test"}
+  app: {image: site, command: "sh -c 'sleep ${DELAY:-0}; exec httpd -f -h /www -p 8080'"}
+"#;
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", GATEWAY);
+    shop.deploy(0);
+    shop.exits(0, "DELAY=20 skep deploy");
 }
 
 #[test]
@@ -85,8 +113,10 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
     }
     Project::new(&shell, "blog", &SHOP.replace("shop.test", "shop.test/blog")).deploy(0);
     let new = Project::new(&shell, "new", &SHOP.replace("skep.http:", "skep.domains.take-from: shop, skep.http:"));
+    has(&new.exits(4, &format!("WORD=taken STATUS=404 {DEPLOY}")), &["was served before"]);
+    shell.says("get shop.test", "hello");
     new.exits(0, &format!("WORD=taken {DEPLOY}"));
-    shell.says("get shop.test", "taken");
+    shell.soon("get shop.test", "taken");
     shell.soon("skep stack ls", "new_web has taken its domains");
     has(&new.exits(1, "skep deploy -p copy"), &["belongs to the service new_web"]);
     shell.sh("skep stack rm new").ok();

@@ -33,6 +33,7 @@ const KEPT_REFUSALS: usize = 20;
 
 /// The next thing to do for a service.
 #[derive(Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a step is carried out at once, and never kept")]
 pub enum Step {
     /// Nothing, until the View changes or this time comes.
     Wait(Option<Timestamp>),

@@ -13,20 +13,22 @@ use skep_routes::service::{Location, Scheme};
 use skep_store::View;
 
 use super::finding;
-use crate::routing::Routing;
+use crate::routing::{Routing, takings};
 
 /// Returns the reason why requests for one of the service's routes cannot reach it. `routers` are its own.
 pub(crate) fn obstacle(view: &View, config: &Config, service: &Service, routers: &[&Router]) -> Option<Finding> {
     let spec = &service.spec;
     let say = |says: String, advice: &str| Some(finding(Topic::Route, says, advice));
-    if let Some(taker) = crate::routing::taker(view, service) {
+    if let Some(taker) = takings::taker(view, service) {
         return say(
             format!("The service {} has taken its domains.", taker.spec.name),
             "Remove its routes, or the service.",
         );
     }
     let routing = Routing::of(view);
-    if routing.services.get(&service.id).is_none_or(|routed| routed.labels.is_empty()) {
+    if routing.services.get(&service.id).is_none_or(|routed| routed.labels.is_empty())
+        && takings::awaited_giver(view, service).is_none()
+    {
         spec.labels.get(HTTP_LABEL)?;
         let reason =
             routing.ports.values().flatten().next().map(|other| format!(", because the service {other} goes first"));

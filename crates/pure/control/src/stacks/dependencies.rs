@@ -14,7 +14,7 @@ use skep_model::volume::database;
 use skep_store::View;
 
 use super::lookup::{rollout_of, stack_of};
-use crate::census::patience;
+use crate::census::{patience, start_allowance};
 
 /// Time after which a dependency without a health check counts as ready, although it listens on no port.
 const SILENT_START: Duration = Duration::from_secs(90);
@@ -75,7 +75,7 @@ fn ready_at(view: &View, service: &Service, begun: Timestamp) -> Timestamp {
         begun.plus(patience(&service.spec))
     } else {
         let listens_since = view.verdict(&service.id).and_then(|verdict| verdict.listens_since);
-        let limit = begun.plus(SILENT_START);
+        let limit = begun.plus(start_allowance(&service.spec, SILENT_START));
         listens_since.filter(|since| *since >= task.meta.created_at).map_or(limit, |since| since.min(limit))
     }
 }

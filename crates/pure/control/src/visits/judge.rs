@@ -52,9 +52,10 @@ impl<'a> Case<'a> {
     pub(super) fn verdict(&self, window: &mut Window) -> SiteVerdict {
         let mut verdict = self.before.clone();
         self.learn(&mut verdict);
-        window.follow(self.release, self.now);
+
         verdict.fault = self.fault_of_route().or_else(|| self.fault_of_tasks());
         let stored = self.before.fault.as_ref().filter(|fault| fault.source == FaultSource::Traffic);
+        window.follow(self.release, stored.is_some(), self.now);
         let has_other_cause = verdict.fault.is_some() || self.serving().next().is_none();
         let is_unsettled = stored.is_none() && self.release.is_some() && self.stack_settles_at() > self.now;
         let is_needed =
@@ -91,13 +92,14 @@ impl<'a> Case<'a> {
     }
 
     fn versions(&self) -> Versions {
-        let oldest = |service: &Service| {
+        let of_service = |service: &Service| {
             let running = self.view.tasks_of_service(&service.id).filter(|task| self.view.is_up(task));
-            Some((service.id.clone(), running.min_by_key(|task| task.meta.created_at)?.spec_version))
+            let versions = BTreeSet::from_iter(running.map(|task| task.spec_version));
+            (!versions.is_empty()).then(|| (service.id.clone(), versions))
         };
         let others =
             self.view.services_of(self.stack()).map(Arc::as_ref).filter(|other| !self.view.is_scheduled(&other.spec));
-        others.chain([self.service]).filter_map(oldest).collect()
+        others.chain([self.service]).filter_map(of_service).collect()
     }
 
     /// The tasks that get visitors.
@@ -110,7 +112,10 @@ impl<'a> Case<'a> {
         let newest = self.tasks.iter().map(|(task, _)| task.meta.created_at).max();
         if self.is_awaited
             && verdict.listens_since < newest
-            && self.tasks.iter().all(|(_, sight)| sight.open_ports().next().is_some())
+            && self
+                .tasks
+                .iter()
+                .all(|(task, sight)| self.service.is_current(task) && sight.open_ports().next().is_some())
         {
             verdict.listens_since = newest.max(Some(self.now));
         }
@@ -229,6 +234,12 @@ impl<'a> Case<'a> {
     fn allowance(&self, sight: &Sight) -> Duration {
         let usual = match sight.trouble_for(Duration::ZERO) {
             Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => WRONG_ANSWER,
+            // A gateway may wait for a service that only its own configuration names.
+            Some(Trouble::Answer { answer: PageAnswer::Status(502 | 504), .. })
+                if sight.has_started && restarted_dependencies(self.view, self.service).is_empty() =>
+            {
+                WARMING_UP
+            }
             _ if sight.has_started => WRONG_ANSWER,
             Some(Trouble::PortClosed(_)) if sight.open_ports().any(|port| Some(port) == self.before.main_port) => {
                 WRONG_ANSWER

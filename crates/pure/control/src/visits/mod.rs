@@ -159,7 +159,7 @@ impl Visitor {
             let release = release_of(view, service);
             has_release |= release.is_some() && !site.entry_ports.is_empty();
             let tasks = Vec::from_iter(view.tasks_of_service(&service.id).filter(|task| is_checked(view, task)));
-            let before = stored.cloned().unwrap_or_default();
+            let before = last_verdict(view, service);
             let is_awaited = awaited.contains(&service.id);
             for task in &tasks {
                 let sight = self.sights.entry(task.id.clone()).or_insert_with(|| Sight::new(task, now));
@@ -255,6 +255,16 @@ impl Visitor {
             }
         }
     }
+}
+
+/// A service that takes domains must serve the pages that their owner does.
+fn last_verdict(view: &View, service: &Service) -> SiteVerdict {
+    let mut verdict = view.verdict(&service.id).cloned().unwrap_or_default();
+    if let Some(of_giver) = crate::routing::takings::awaited_giver(view, service).and_then(|giver| view.verdict(&giver))
+    {
+        verdict.pages.clone_from(&of_giver.pages);
+    }
+    verdict
 }
 
 fn is_checked(view: &View, task: &Task) -> bool {

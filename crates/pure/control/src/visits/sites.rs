@@ -16,7 +16,7 @@ use skep_store::View;
 use crate::census::is_visited;
 use crate::explain::probes::Target;
 use crate::pod_network::Services;
-use crate::routing::Routing;
+use crate::routing::{Routing, takings};
 
 /// Limit of the ports of one task that get requests.
 const MAX_PAGES: usize = 4;
@@ -106,15 +106,22 @@ fn front_page(router: &Router) -> (&str, &str) {
 
 impl Sites {
     pub fn of(view: &View) -> Arc<Self> {
-        view.derived(Self::find)
+        view.derived(|view| {
+            let mut sites = Self::find(view, &Routing::of(view));
+            let mut later = None;
+            for taking in takings::all(view).iter().filter(|taking| !taking.is_done) {
+                let later = later.get_or_insert_with(|| Self::find(view, &Routing::after_takings(view)));
+                sites.by_service.extend(later.by_service.remove_entry(&taking.taker));
+            }
+            sites
+        })
     }
 
-    fn find(view: &View) -> Self {
-        let routing = Routing::of(view);
+    fn find(view: &View, routing: &Routing) -> Self {
         let config = routing.config(view);
         let mut sites = Self::default();
         let mut routers_of = BTreeMap::<&str, Vec<&Router>>::new();
-        let pods = pods_by_pool(view, &routing);
+        let pods = pods_by_pool(view, routing);
         for router in &config.routers {
             routers_of.entry(&router.owner).or_default().push(router);
             for server in config.servers_of(router).into_iter().filter(|server| server.scheme != Scheme::ToPeer) {

@@ -1,7 +1,7 @@
 //! Judges a service by what the proxies have answered to its visitors. Requests that were the client's fault count
 //! neither way, so a scanner can neither raise nor hide a fault.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use skep_model::load::{Attempts, Comparison};
@@ -18,19 +18,20 @@ const REMEMBERED: Duration = Duration::from_mins(10);
 /// Errors within this time are one incident, such as the crash of a task.
 const INCIDENT: Duration = Duration::from_secs(8);
 const MIN_ERRORS: u64 = 5;
+const MIN_ERRORS_IN_A_ROW: u64 = 3;
 const DEGRADED_RATE: f64 = 0.1;
 const DOWN_RATE: f64 = 0.5;
 /// Longest time for which a deploy waits to see whether its first errors go on.
 const LONGEST_DOUBT: Duration = Duration::from_secs(30);
 
-/// The template of the oldest running task, for each service of a stack.
-pub(super) type Versions = BTreeMap<ServiceId, u64>;
+/// The templates of the running tasks, for each service of a stack.
+pub(super) type Versions = BTreeMap<ServiceId, BTreeSet<u64>>;
 
 #[derive(Default)]
 pub(super) struct Window {
     /// The hosts' reports, oldest first.
     reports: VecDeque<(Timestamp, Attempts)>,
-    /// Until this time, too few reports have come to lift a stored fault.
+    /// Until this time, it takes [`MIN_ERRORS`] requests to lift a stored fault.
     undecided_until: Timestamp,
     /// Reports until this time may have errors whose cause is over.
     skips_until: Timestamp,
@@ -45,7 +46,7 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { undecided_until: now.plus(RECENT * 2), ..Self::default() }
+        Self { undecided_until: now.plus(LONGEST_DOUBT), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, counts: RequestCounts, now: Timestamp) {
@@ -59,10 +60,11 @@ impl Window {
     pub(super) fn discount(&mut self, period: Duration, now: Timestamp) {
         self.reports.clear();
         self.skips_until = now.plus(period);
-        self.undecided_until = now.plus(period * 2);
+        self.undecided_until = now.plus(period + LONGEST_DOUBT);
     }
 
-    pub(super) fn follow(&mut self, release: Option<Timestamp>, now: Timestamp) {
+    /// Many errors are usual only if they `have_verdict`. Those of a release that was just rolled back have none.
+    pub(super) fn follow(&mut self, release: Option<Timestamp>, have_verdict: bool, now: Timestamp) {
         while let Some((at, oldest)) = self.reports.front() {
             let is_needed = now.since(*at) <= RECENT || self.sum().requests - oldest.requests < ENOUGH_REQUESTS;
             if is_needed && now.since(*at) <= REMEMBERED {
@@ -70,8 +72,9 @@ impl Window {
             }
             self.reports.pop_front();
         }
-        if self.release.is_none() && !self.reports.is_empty() {
-            self.baseline = self.sum();
+        if self.release.is_none() {
+            let is_usual = |seen: &Attempts| seen.requests > 0 && (have_verdict || seen.error_rate() < DEGRADED_RATE);
+            self.baseline = [self.sum(), self.baseline].into_iter().find(is_usual).unwrap_or_default();
         }
         if release != self.release {
             (self.release, self.doubted_since) = (release, None);
@@ -100,6 +103,11 @@ impl Window {
         has_changed
     }
 
+    fn is_undecided(&self, now: Timestamp) -> bool {
+        let seen = self.sum();
+        now < self.undecided_until && seen.errors == 0 && seen.requests < MIN_ERRORS
+    }
+
     fn sum(&self) -> Attempts {
         self.sum_after(Timestamp::ZERO)
     }
@@ -107,6 +115,12 @@ impl Window {
     fn sum_after(&self, time: Timestamp) -> Attempts {
         let all = || self.reports.iter().filter(|(at, _)| *at > time).map(|(_, attempts)| attempts);
         Attempts { requests: all().map(|part| part.requests).sum(), errors: all().map(|part| part.errors).sum() }
+    }
+
+    /// Counts the last requests, as far as they have all failed.
+    fn errors_in_a_row(&self, after: Timestamp) -> u64 {
+        let failed = self.reports.iter().rev().take_while(|(at, seen)| *at > after && seen.errors == seen.requests);
+        failed.map(|(_, seen)| seen.errors).sum()
     }
 
     fn errors_span_after(&self, time: Timestamp) -> Duration {
@@ -120,7 +134,7 @@ impl Window {
         let before = before.filter(|fault| fault.source == FaultSource::Traffic);
         let recent = self.sum();
         let is_failing = match before {
-            Some(_) if now < self.undecided_until => return before.cloned(),
+            Some(_) if self.is_undecided(now) => return before.cloned(),
             Some(_) => recent.error_rate() >= DEGRADED_RATE / 2.0,
             None => {
                 recent.errors >= MIN_ERRORS
@@ -151,12 +165,13 @@ impl Window {
     pub(super) fn is_in_doubt(&mut self, fault: Option<&SiteFault>, now: Timestamp) -> bool {
         let Some(begun) = self.release else { return false };
         if fault.is_some_and(|fault| fault.source == FaultSource::Traffic) {
-            return now < self.undecided_until;
+            return self.is_undecided(now);
         }
         let last = self.sum_after(begun.plus(RELEASE_PERIOD).max(now.minus(INCIDENT)));
-        let is_worse = last.error_rate() > (2.0 * self.baseline.error_rate()).min(DEGRADED_RATE);
+        let is_worse = self.errors_in_a_row(begun.plus(RELEASE_PERIOD)) > 0
+            || last.error_rate() > (2.0 * self.baseline.error_rate()).min(DEGRADED_RATE);
         // The reports that a change has made it skip may hide errors.
-        (is_worse || (self.doubted_since.is_some() && now < self.undecided_until))
+        (is_worse || (self.doubted_since.is_some() && self.reports.is_empty()))
             && now.since(*self.doubted_since.get_or_insert(now)) < LONGEST_DOUBT
     }
 
@@ -171,11 +186,13 @@ impl Window {
             Comparison { new, old }.speaks_against_canary()
         };
         let is_lasting = span >= RELEASE_PERIOD * 3 / 2;
-        (is_clear && is_lasting && new.errors >= MIN_ERRORS && new.error_rate() >= DEGRADED_RATE).then(|| {
-            format!(
-                "They got {} errors in {} requests, against {} in {} before the deploy.",
-                new.errors, new.requests, old.errors, old.requests
-            )
-        })
+        let fails_quiet_site = self.errors_in_a_row(begun) >= MIN_ERRORS_IN_A_ROW && span >= INCIDENT;
+        (is_clear && is_lasting && (new.errors >= MIN_ERRORS || fails_quiet_site) && new.error_rate() >= DEGRADED_RATE)
+            .then(|| {
+                format!(
+                    "They got {} errors in {} requests, against {} in {} before the deploy.",
+                    new.errors, new.requests, old.errors, old.requests
+                )
+            })
     }
 }
