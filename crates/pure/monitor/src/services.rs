@@ -138,7 +138,7 @@ fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Findi
 }
 
 /// Returns the time, the error and the task of the newest failure.
-fn last_failure<'a>(view: &'a View, service: &'a Service) -> Option<(Timestamp, String, &'a Task)> {
+pub(crate) fn last_failure<'a>(view: &'a View, service: &'a Service) -> Option<(Timestamp, String, &'a Task)> {
     let ended = failed_tasks(view, service).map(|task| (task.status.at, task.status.cause(), task));
     let in_place = current_tasks(view, service)
         .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, failures.last.clone(), task)));

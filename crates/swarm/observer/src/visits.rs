@@ -60,7 +60,7 @@ impl Visits {
 
 #[boxed]
 impl LeaderLoop for Visits {
-    async fn step(&mut self, _: View, _: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
+    async fn step(&mut self, view: View, _: &LoopHandle) -> Result<Option<Timestamp>, NodeError> {
         if self.rests_until > Instant::now() {
             tokio::time::sleep_until(self.rests_until).await;
         }
@@ -68,7 +68,8 @@ impl LeaderLoop for Visits {
             self.take(ended);
         }
         let begun = Instant::now();
-        let round = self.visitor.step(&self.node.view()?, now());
+        // The state may have changed during the pause. The node has no view yet while it makes a new swarm.
+        let round = self.visitor.step(&self.node.view().unwrap_or(view), now());
         self.rests_until = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE);
         for order in round.orders {
             self.checks.spawn(carry_out(self.node.clone(), self.call.clone(), order));

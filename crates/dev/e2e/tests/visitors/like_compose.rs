@@ -89,17 +89,20 @@ fn compare(shell: &Shell, engine: &str, seed: u64) {
     let (name, file) = (format!("seed{seed}"), generate(seed));
     let project = Project::new(shell, &name, &file);
     let compose = format!("DOCKER_HOST=unix://{engine} $SKEP_COMPOSE_ORACLE -p compose{seed}");
-    let is_up = project.sh(&format!("{compose} up -d")).code == 0;
+    let started = project.sh(&format!("{compose} up -d"));
+    let is_up = started.code == 0;
     let deployed = project.sh("skep deploy");
     let mut last = String::new();
-    eventually(ROUNDS, &format!("seed {seed} ends alike:\n{file}\n{deployed:#?}"), || {
+    eventually(ROUNDS, &format!("seed {seed} ends alike:\n{file}\n{started:#?}\n{deployed:#?}"), || {
         let [theirs, ours] = [format!("{compose} exec -T s0"), format!("docker exec {name}_s0.1")]
             .map(|exec| project.sh(&format!("{exec} sort /d/log")).stdout);
         let both = format!("seed {seed} under Compose:\n{theirs}under skep:\n{ours}");
         if std::mem::replace(&mut last, both) != last {
             eprintln!("{last}");
         }
-        !ours.is_empty() && ours == theirs
+        // Compose may give up on a dependency that restarts. A deploy gets further then.
+        let gets_further = !is_up && deployed.code == 0 && theirs.lines().all(|line| ours.contains(line));
+        !theirs.is_empty() && (ours == theirs || gets_further)
     });
     let codes = project.sh(&format!("{compose} ps -a --status exited --format '{{{{.ExitCode}}}}'")).ok();
     assert_eq!(deployed.code == 0, is_up && !codes.contains('1'), "seed {seed}:\n{file}\n{deployed:#?}");

@@ -48,11 +48,20 @@ fn a_wrong_label_is_rolled_back_too() {
 
 #[test]
 fn a_release_that_fails_a_rare_visitor_is_rolled_back_at_each_try() {
+    is_rolled_back_at_each_try("get shop.test/cgi-bin/cart || true; sleep 3");
+}
+
+#[test]
+fn a_release_that_fails_every_second_request_is_rolled_back_at_each_try() {
+    is_rolled_back_at_each_try("for page in '' cgi-bin/cart; do get shop.test/$page || true; sleep 1.2; done");
+}
+
+fn is_rolled_back_at_each_try(requests: &str) {
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Project::new(&shell, "shop", SHOP);
     shop.deploy(0);
     // So few requests bring no verdict within the monitor period.
-    let _visitor = Following::start(shell.script("while :; do get shop.test/cgi-bin/cart || true; sleep 3; done"));
+    let _visitor = Following::start(shell.script(&format!("while :; do {requests}; done")));
     for _ in 0..3 {
         has(
             &shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s"),

@@ -104,7 +104,9 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
             && verdict.is_some_and(|verdict| verdict.has_served && verdict.main_port != Some(target.port))
             && targets.iter().any(|other| unreachable(view, other, &listeners).is_empty());
         if is_spare {
-            explanation.warnings.extend(findings.into_iter().map(|finding| finding.says));
+            explanation
+                .warnings
+                .extend(findings.into_iter().map(|finding| finding.says.trim_end_matches('.').to_owned()));
         } else {
             explanation.add(findings);
         }

@@ -55,7 +55,7 @@ impl<'a> Case<'a> {
 
         verdict.fault = self.fault_of_route().or_else(|| self.fault_of_tasks());
         let stored = self.before.fault.as_ref().filter(|fault| fault.source == FaultSource::Traffic);
-        window.follow(self.release, stored.is_some(), self.now);
+        window.follow(self.release, stored.is_some() && !self.follows_failure(), self.now);
         let has_other_cause = verdict.fault.is_some() || self.serving().next().is_none();
         let is_unsettled = stored.is_none() && self.release.is_some() && self.stack_settles_at() > self.now;
         let is_needed =
@@ -264,9 +264,18 @@ impl<'a> Case<'a> {
         self.service.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
     }
 
+    /// Whether a release has just failed. A present fault may then be that one's, and excuses no other.
+    fn follows_failure(&self) -> bool {
+        const AFTERMATH: Duration = Duration::from_mins(10);
+        self.before.release.as_ref().is_some_and(|last| {
+            matches!(last.state, ProofState::Failed { .. }) && self.now.since(last.begun) < AFTERMATH
+        })
+    }
+
     fn was_down(&self) -> bool {
         let good = self.view.last_good(self.stack());
         self.before.outage().is_some()
+            && !self.follows_failure()
             && good.is_some_and(|good| good.content.services.contains_key(&self.service.spec.name))
     }
 

@@ -63,8 +63,8 @@ impl Window {
         self.undecided_until = now.plus(period + LONGEST_DOUBT);
     }
 
-    /// Many errors are usual only if they `have_verdict`. Those of a release that was just rolled back have none.
-    pub(super) fn follow(&mut self, release: Option<Timestamp>, have_verdict: bool, now: Timestamp) {
+    /// Many errors are the bar for a release only if they `are_usual`. Those of one that has just failed are not.
+    pub(super) fn follow(&mut self, release: Option<Timestamp>, are_usual: bool, now: Timestamp) {
         while let Some((at, oldest)) = self.reports.front() {
             let is_needed = now.since(*at) <= RECENT || self.sum().requests - oldest.requests < ENOUGH_REQUESTS;
             if is_needed && now.since(*at) <= REMEMBERED {
@@ -73,7 +73,7 @@ impl Window {
             self.reports.pop_front();
         }
         if self.release.is_none() {
-            let is_usual = |seen: &Attempts| seen.requests > 0 && (have_verdict || seen.error_rate() < DEGRADED_RATE);
+            let is_usual = |seen: &Attempts| seen.requests > 0 && (are_usual || seen.error_rate() < DEGRADED_RATE);
             self.baseline = [self.sum(), self.baseline].into_iter().find(is_usual).unwrap_or_default();
         }
         if release != self.release {
@@ -105,7 +105,7 @@ impl Window {
 
     fn is_undecided(&self, now: Timestamp) -> bool {
         let seen = self.sum();
-        now < self.undecided_until && seen.errors == 0 && seen.requests < MIN_ERRORS
+        now < self.undecided_until && seen.errors < MIN_ERRORS_IN_A_ROW && seen.requests < MIN_ERRORS
     }
 
     fn sum(&self) -> Attempts {
@@ -164,7 +164,9 @@ impl Window {
     /// Whether a deploy must wait for more requests: to see if its errors go on, or if a stored fault is over.
     pub(super) fn is_in_doubt(&mut self, fault: Option<&SiteFault>, now: Timestamp) -> bool {
         let Some(begun) = self.release else { return false };
-        if fault.is_some_and(|fault| fault.source == FaultSource::Traffic) {
+        if fault.is_some_and(|fault| fault.source == FaultSource::Traffic)
+            && (self.is_undecided(now) || self.baseline.error_rate() >= DEGRADED_RATE)
+        {
             return self.is_undecided(now);
         }
         let last = self.sum_after(begun.plus(RELEASE_PERIOD).max(now.minus(INCIDENT)));

@@ -21,7 +21,7 @@ use skep_store::View;
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
-use crate::services::service_row;
+use crate::services::{last_failure, service_row};
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -300,6 +300,7 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
     if stack.as_ref().is_some_and(|stack| stack.spec.is_busy(stack.status)) {
         return None;
     }
+    let deployed_at = stack.and_then(|stack| stack.status.ended.values().map(|ended| ended.at).max());
     let (mut faults, mut warnings) = (Vec::new(), Vec::new());
     for service in view.services_of(name) {
         warnings.extend(Gap::of(view, service).map(|gap| format!("{}: {gap}", service.spec.name)));
@@ -312,7 +313,11 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
         // A task that keeps crashing is healthy between two crashes, and so is one whose successor finds no node.
         let row = service_row(view, service, None, now);
         if row.failing {
-            faults.push(format!("{}: {}", row.name, row.health.summary));
+            // The last deploy has accepted the failures before its end.
+            let has_failed_since = last_failure(view, service).map(|(at, ..)| at) > deployed_at;
+            let has_obstacle = !findings(view, &row.name, now).is_empty();
+            let notes = if has_failed_since || has_obstacle { &mut faults } else { &mut warnings };
+            notes.push(format!("{}: {}", row.name, row.health.summary));
         } else if let Some(fault) = view.verdict(&service.id).and_then(|verdict| verdict.fault.as_ref()) {
             warnings.push(format!("{}: {}", row.name, fault.says));
         }
