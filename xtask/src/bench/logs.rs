@@ -26,13 +26,14 @@ pub(super) fn measure(skep: &Path, busybox: &ImageTar, size: Size, out: &mut Fig
     on_manager(&Vec::from_iter(create.split(' ').chain([WRITER, &size.of(LINES_PER_HOST).to_string()])))?;
     for host in 0..HOSTS {
         lab.run_on(host, "until docker logs -n1 $(docker ps -q) | grep -q finished; do sleep 1; done; sync")?;
+        lab.run_on(host, "docker inspect -f '{{.LogPath}}' $(docker ps -q) >/run/log-path")?;
     }
     let mut put = |name: String, value| out.entry(format!("log_search_{name}")).or_default().push(value);
     for (name, text) in SEARCHES.repeat(ROUNDS) {
         let begun = Instant::now();
         on_manager(&[&skep.to_string_lossy(), "stack", "logs", "shop", "--search", text])?;
         let (ours, begun) = (begun.elapsed().as_secs_f64(), Instant::now());
-        let grep = format!("LC_ALL=C grep -ciF '{text}' /var/lib/skep/containers/*/*-json.log* || test $? = 1");
+        let grep = format!("LC_ALL=C grep -ciF '{text}' $(cat /run/log-path)* || test $? = 1");
         std::thread::scope(|scope| {
             let (lab, grep) = (&lab, &grep);
             let hosts = Vec::from_iter((0..HOSTS).map(|host| scope.spawn(move || lab.run_on(host, grep))));

@@ -92,7 +92,7 @@ fn compare(shell: &Shell, engine: &str, seed: u64) {
     let started = project.sh(&format!("{compose} up -d"));
     let is_up = started.code == 0;
     let deployed = project.sh("skep deploy");
-    let mut last = String::new();
+    let (mut last, mut gets_further) = (String::new(), false);
     eventually(ROUNDS, &format!("seed {seed} ends alike:\n{file}\n{started:#?}\n{deployed:#?}"), || {
         let [theirs, ours] = [format!("{compose} exec -T s0"), format!("docker exec {name}_s0.1")]
             .map(|exec| project.sh(&format!("{exec} sort /d/log")).stdout);
@@ -101,11 +101,15 @@ fn compare(shell: &Shell, engine: &str, seed: u64) {
             eprintln!("{last}");
         }
         // Compose may give up on a dependency that restarts. A deploy gets further then.
-        let gets_further = !is_up && deployed.code == 0 && theirs.lines().all(|line| ours.contains(line));
+        gets_further = !is_up && deployed.code == 0 && ours != theirs && theirs.lines().all(|line| ours.contains(line));
         !theirs.is_empty() && (ours == theirs || gets_further)
     });
     let codes = project.sh(&format!("{compose} ps -a --status exited --format '{{{{.ExitCode}}}}'")).ok();
-    assert_eq!(deployed.code == 0, is_up && !codes.contains('1'), "seed {seed}:\n{file}\n{deployed:#?}");
+    assert_eq!(
+        deployed.code == 0,
+        gets_further || (is_up && !codes.contains('1')),
+        "seed {seed}:\n{file}\n{deployed:#?}"
+    );
     project.sh(&format!("{compose} down -v -t 0; skep stack rm {name}")).ok();
 }
 
