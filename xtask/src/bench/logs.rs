@@ -22,13 +22,15 @@ pub(super) fn measure(skep: &Path, busybox: &ImageTar, size: Size, out: &mut Fig
     let lab = Lab::up(skep, "logs", None, 1, HOSTS - 1)?;
     let on_manager = |words: &[&str]| lab.run("exec", &[&["node1", "--"], words].concat());
     on_manager(&["docker", "import", &busybox.0.to_string_lossy(), "busybox"])?;
-    let create = "docker service create -q --name shop_web --mode global -l com.docker.stack.namespace=shop --log-opt max-file=30 busybox sh -c";
+    let create = "docker service create -q --name shop_web --mode global -l com.docker.stack.namespace=shop --log-driver json-file --log-opt max-size=20m --log-opt max-file=30 busybox sh -c";
     on_manager(&Vec::from_iter(create.split(' ').chain([WRITER, &size.of(LINES_PER_HOST).to_string()])))?;
     for host in 0..HOSTS {
         lab.run_on(host, "until docker logs -n1 $(docker ps -q) | grep -q finished; do sleep 1; done; sync")?;
         lab.run_on(host, "docker inspect -f '{{.LogPath}}' $(docker ps -q) >/run/log-path")?;
     }
     let mut put = |name: String, value| out.entry(format!("log_search_{name}")).or_default().push(value);
+    let bytes: f64 = on_manager(&["sh", "-c", "cat $(cat /run/log-path)* | wc -c"])?.trim().parse()?;
+    put("mib_per_host".to_owned(), bytes / f64::from(1 << 20));
     for (name, text) in SEARCHES.repeat(ROUNDS) {
         let begun = Instant::now();
         on_manager(&[&skep.to_string_lossy(), "stack", "logs", "shop", "--search", text])?;
