@@ -1,4 +1,4 @@
-//! One request of the leader to a task. It takes the proxy's way to the task, but is neither counted nor logged, and
+//! Sends a task the leader's request. It takes the proxy's way to the task, but is neither counted nor logged, and
 //! keeps no service awake.
 
 use std::net::Ipv4Addr;

@@ -12,7 +12,7 @@ pub const RETENTION: Duration = Duration::from_hours(30 * 24);
 pub const ENTRY_KINDS: [&str; 11] =
     ["alert", "automation", "backup", "build", "change", "check", "crash", "deploy", "host", "service", "volume"];
 
-/// One thing that has happened. Managers store it in this form, too, so a field never changes its meaning.
+/// An event in the timeline. Managers store it in this form, too, so a field never changes its meaning.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TimelineEntry {

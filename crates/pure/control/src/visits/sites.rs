@@ -93,7 +93,7 @@ impl Page {
         Some(Self { server, host: "localhost".to_owned(), path, is_secure: false })
     }
 
-    /// Of the pages of one port, the lowest is asked for.
+    /// The leader asks each port for its page with the lowest rank.
     fn rank(&self) -> impl Ord {
         (self.path.len(), !self.is_secure, self.host.len(), &self.host)
     }
