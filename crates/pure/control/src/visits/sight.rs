@@ -21,7 +21,7 @@ pub(super) const RELEASE_PERIOD: Duration = Duration::from_secs(1);
 const TROUBLE_PERIOD: Duration = Duration::from_secs(5);
 /// The same for a task that has just started. It grows with the task's age.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
-/// Time limit for a page with its redirects. Two in a row and a [`PERIOD`] fit into half a minute.
+/// Time limit for a page with its redirects. Two in a row and a period fit into half a minute.
 pub const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Least time between the two failed checks that confirm trouble.
 const CONFIRMATION: Duration = Duration::from_secs(3);

@@ -95,7 +95,7 @@ pub struct StackService {
     pub declared_image: String,
     /// The replicas in the file. A count from `docker service scale` stays while this stays.
     pub declared_replicas: Option<u64>,
-    /// See [`super::ServiceWish::has_no_restart`].
+    /// The file names no restart policy, so the service may be a one-shot that must not be repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_restart: bool,
 }
