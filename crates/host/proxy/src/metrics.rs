@@ -49,6 +49,8 @@ impl RouterCounts {
             refused: refused as f64,
             seconds,
             slow: (requests - quick) as f64,
+            abandoned: if self.status == CLIENT_CLOSED { errors as f64 } else { 0.0 },
+            held: if (200..400).contains(&self.status) { (requests - bearable) as f64 } else { 0.0 },
         }
     }
 }

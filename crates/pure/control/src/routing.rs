@@ -4,7 +4,7 @@ pub mod containers;
 pub(crate) mod pod_calls;
 pub(crate) mod route_sets;
 
-pub(crate) mod takings;
+pub mod takings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

@@ -68,16 +68,20 @@ pub struct RequestCounts {
     pub seconds: f64,
     /// Requests that took more than 1.2 seconds.
     pub slow: f64,
+    /// The errors whose client gave up.
+    pub abandoned: f64,
+    /// Requests that succeeded after more than 5 seconds, as long polls do.
+    pub held: f64,
 }
 
 impl RequestCounts {
-    /// Returns the fields, padded to a point of a history.
+    /// Returns the fields as a point of a history.
     pub fn to_array(self) -> [f64; Usage::FIELDS] {
-        [self.requests, self.errors, self.refused, self.seconds, self.slow, 0.0, 0.0]
+        [self.requests, self.errors, self.refused, self.seconds, self.slow, self.abandoned, self.held]
     }
 
-    pub fn from_array([requests, errors, refused, seconds, slow, ..]: [f64; Usage::FIELDS]) -> Self {
-        Self { requests, errors, refused, seconds, slow }
+    pub fn from_array([requests, errors, refused, seconds, slow, abandoned, held]: [f64; Usage::FIELDS]) -> Self {
+        Self { requests, errors, refused, seconds, slow, abandoned, held }
     }
 
     fn zip(self, other: Self, combine: impl Fn(f64, f64) -> f64) -> Self {

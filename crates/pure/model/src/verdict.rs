@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Invalid, invalid};
 use crate::explain::{Finding, Listener, Topic};
+use crate::service::{Protocol, Service};
 use crate::usage::RequestCounts;
 use crate::{Labels, TaskId, Timestamp};
 
@@ -58,12 +59,16 @@ pub struct SiteVerdict {
     pub pages: BTreeSet<String>,
     /// The lowest of the published ports on which a task has listened. The others may stay closed.
     pub main_port: Option<u16>,
+    /// For each published port that has served, the tasks' port behind it. If that changes, the new one must listen.
+    pub served_ports: BTreeMap<u16, u16>,
     /// The port of routes that name none: the image's only exposed one, or 80 if the tasks listen there instead.
     pub default_port: Option<u16>,
     /// Time at which its tasks were found to listen, while another service of a deploy waited for that.
     pub listens_since: Option<Timestamp>,
     /// Its part in the last deploy of its stack.
     pub release: Option<ReleaseProof>,
+    /// Whether it serves again, in the last rollback of its stack.
+    pub recovery: Option<ReleaseProof>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +116,15 @@ pub enum ProofState {
 }
 
 impl SiteVerdict {
+    /// Returns the tasks' ports behind published ones that must listen.
+    pub fn needed_ports(&self, service: &Service) -> impl Iterator<Item = u16> {
+        let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| {
+            let has_moved = self.served_ports.get(&port.published_port).is_some_and(|old| *old != port.target_port);
+            port.protocol == Protocol::Tcp && (has_moved || self.main_port == Some(port.target_port))
+        });
+        ports.map(|port| port.target_port)
+    }
+
     /// Returns the fault if the checks find that nobody is served.
     pub fn outage(&self) -> Option<&SiteFault> {
         self.fault

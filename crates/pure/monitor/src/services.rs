@@ -120,7 +120,8 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let cause = row.finding.as_ref().map_or("", |finding| &finding.says);
     let of_visitors = visited.map(|(state, tone)| health::health(state, tone, cause));
     // The last of equally bad states wins.
-    let states = [crate::verdict::of_certificates(view, service), of_visitors, Some(of_tasks)];
+    let of_tasks = (of_tasks.tone > Tone::Good || visited.is_none()).then_some(of_tasks);
+    let states = [crate::verdict::of_certificates(view, service), of_visitors, of_tasks];
     let health = states.into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default();
     ServiceRow { health, failing: failing || visited.is_some_and(|(_, tone)| tone == Tone::Bad), ..row }
 }

@@ -47,7 +47,7 @@ pub(crate) fn of(
         _ if live().any(|task| view.is_up(task) && task.status.check.is_some()) => Some(("unhealthy", Tone::Bad)),
         Some(FaultSeverity::Degraded) => Some(("degraded", Tone::Warning)),
         Some(FaultSeverity::Starting) => Some(("starting", Tone::Busy)),
-        None => None,
+        None => skep_control::routing::takings::taker(view, service).map(|_| ("replaced", Tone::Good)),
     }
 }
 

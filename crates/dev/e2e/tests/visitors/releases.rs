@@ -71,7 +71,7 @@ fn is_rolled_back_at_each_try(requests: &str) {
 }
 
 #[test]
-fn a_gateway_may_fail_until_its_new_backend_listens() {
+fn a_backend_replaces_its_old_task_only_when_it_listens() {
     const GATEWAY: &str = r#"
 services:
   web:
@@ -84,6 +84,14 @@ services:
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Project::new(&shell, "shop", GATEWAY);
     shop.deploy(0);
+    let visitors = visit(&shell, "shop.test");
+    shop.exits(0, "DELAY=10 skep deploy");
+    let statuses = visitors.seen();
+    assert!(statuses.contains("200") && !statuses.contains("502"), "{statuses}");
+
+    // The gateway may fail while a backend that had to stop first is starting.
+    shop.edit("compose.yaml", "app: {", "app: {deploy: {update_config: {order: stop-first}}, ");
+    drop(visitors);
     shop.exits(0, "DELAY=20 skep deploy");
 }
 
@@ -124,9 +132,17 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
     let new = Project::new(&shell, "new", &SHOP.replace("skep.http:", "skep.domains.take-from: shop, skep.http:"));
     has(&new.exits(4, &format!("WORD=taken STATUS=404 {DEPLOY}")), &["was served before"]);
     shell.says("get shop.test", "hello");
+    let visitors = visit(&shell, "shop.test/cgi-bin/cart");
+    let broken = "WORD=taken BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s";
+    has(&new.exits(4, broken), &["errors in"]);
+    shell.soon("get shop.test", "hello");
+    shell.soon("skep service explain new_web", "shop_web keeps the domains");
+    drop(visitors);
     new.exits(0, &format!("WORD=taken {DEPLOY}"));
     shell.soon("get shop.test", "taken");
-    shell.soon("skep stack ls", "new_web has taken its domains");
+    shell.soon("skep service explain shop_web", "new_web has taken its domains");
+    let stacks = shell.sh("skep stack ls").ok();
+    assert!(!stacks.contains("down"), "{stacks}");
     has(&new.exits(1, "skep deploy -p copy"), &["belongs to the service new_web"]);
     shell.sh("skep stack rm new").ok();
     shell.soon("get shop.test", "hello");
@@ -168,4 +184,25 @@ fn a_site_whose_visitors_get_errors_stays_red_until_a_deploy_ends_them() {
     assert!(!checks.contains("again"), "{checks}");
     shop.deploy(0);
     shell.says("skep stack ls", "running");
+}
+
+#[test]
+fn a_mistyped_target_of_a_second_port_is_rolled_back() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let file = "services: {web: {image: site, command: sh -c 'httpd -p 8080; httpd -f -p 9090',
+    ports: ['8095:8080', '8096:${TARGET:-9090}', '8097:9229']}}";
+    let shop = Project::new(&shell, "shop", file);
+    shop.deploy(0);
+    has(&shop.exits(3, &format!("TARGET=9091 {DEPLOY}")), &["Nothing listens on 9091 "]);
+}
+
+#[test]
+fn a_rollback_ends_only_when_the_slow_old_version_serves_again() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let file = "services: {web: {image: site, command: 'sh -c \"${START:-sleep 12}; httpd -f -h /www -p 8080\"',
+    deploy: {update_config: {order: stop-first}, labels: {skep.http: 'http://shop.test'}}}}";
+    let shop = Project::new(&shell, "shop", file);
+    shop.deploy(0);
+    shop.exits(3, &format!("START='exit 1' {DEPLOY}"));
+    shell.says("get shop.test", "hello");
 }

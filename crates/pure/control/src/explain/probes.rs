@@ -101,7 +101,9 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
         let findings = unreachable(view, target, &listeners);
         // Files often publish a port that is seldom open, such as a debugger's.
         let is_spare = target.way != ROUTE
-            && verdict.is_some_and(|verdict| verdict.has_served && verdict.main_port != Some(target.port))
+            && verdict.is_some_and(|verdict| {
+                verdict.has_served && !verdict.needed_ports(service).any(|port| port == target.port)
+            })
             && targets.iter().any(|other| unreachable(view, other, &listeners).is_empty());
         if is_spare {
             explanation

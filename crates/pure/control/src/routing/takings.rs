@@ -38,11 +38,16 @@ pub(crate) fn all(view: &View) -> Arc<Vec<Taking>> {
 }
 
 /// Returns the service that has taken all domains of this one.
-pub(crate) fn taker<'a>(view: &'a View, giver: &Service) -> Option<&'a Arc<Service>> {
+pub fn taker<'a>(view: &'a View, giver: &Service) -> Option<&'a Arc<Service>> {
     view.service(&all(view).iter().find(|taking| taking.is_done && taking.giver == giver.id)?.taker)
 }
 
 /// Returns the service whose domains this one waits for.
 pub(crate) fn awaited_giver(view: &View, taker: &Service) -> Option<ServiceId> {
     all(view).iter().find(|taking| !taking.is_done && taking.taker == taker.id).map(|taking| taking.giver.clone())
+}
+
+/// Returns the service whose domains this one takes, or has taken.
+pub(crate) fn giver<'a>(view: &'a View, taker: &Service) -> Option<&'a Arc<Service>> {
+    view.service(&all(view).iter().find(|taking| taking.taker == taker.id)?.giver)
 }

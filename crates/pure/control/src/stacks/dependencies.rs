@@ -17,7 +17,7 @@ use super::lookup::{rollout_of, stack_of};
 use crate::census::{patience, start_allowance};
 
 /// Time after which a dependency without a health check counts as ready, although it listens on no port.
-const SILENT_START: Duration = Duration::from_secs(90);
+pub(crate) const SILENT_START: Duration = Duration::from_secs(90);
 
 /// Returns the services that this one needs, and for which the deploy has made tasks. Many files lack `depends_on`, so
 /// a database and a service that the variables or arguments name count, too.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::automation::canary::Canary;
-use skep_model::check::CheckFailure;
 use skep_model::node::{Node, NodeState};
 use skep_model::pod_status::Failures;
 use skep_model::service::{FailureAction, Mode, Service, UpdateState};
@@ -314,13 +313,10 @@ fn why_it_is_late(waited: Duration, task: Option<&Task>) -> String {
     }
 }
 
-/// Returns a new task whose health check cannot run, and the time at which the deploy gives it up. Until then, its
-/// entrypoint may still install the program.
+/// Returns a new task whose health check is at fault itself, and the time at which the deploy gives it up.
 pub(super) fn with_broken_check<'a>(view: &'a View, service: &Service) -> Option<(&'a Task, Timestamp)> {
-    const ALLOWANCE: Duration = Duration::from_secs(20);
     let mut starting =
         view.tasks_of_service(&service.id).filter(|task| task.is_becoming_healthy() && service.is_current(task));
-    let task =
-        starting.find(|task| task.status.check.as_ref().is_some_and(|check| check.kind == CheckFailure::CannotRun))?;
-    Some((task, task.meta.updated_at.plus(start_allowance(&service.spec, ALLOWANCE))))
+    let (task, usual) = starting.find_map(|task| Some((task, task.status.check.as_ref()?.allowance()?)))?;
+    Some((task, task.meta.updated_at.plus(start_allowance(&service.spec, usual))))
 }

@@ -33,14 +33,14 @@ use skep_store::View;
 
 pub(crate) use self::data::stop_other_releases;
 pub use self::dependencies::is_forgiven;
-pub(crate) use self::dependencies::{dependencies_ready_at, may_try_again, restarted_dependencies};
+pub(crate) use self::dependencies::{SILENT_START, dependencies_ready_at, may_try_again, restarted_dependencies};
 pub use self::health::is_healthy;
 use self::images::Readiness;
 pub use self::images::{ImageOrders, images_in_use, kept_images};
 pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
 pub use self::proof::proof;
-pub(crate) use self::proof::{needs_probation, release_of};
+pub(crate) use self::proof::{needs_probation, recovery_of, release_of};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::faults::Part;

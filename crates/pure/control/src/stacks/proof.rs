@@ -29,6 +29,25 @@ pub(crate) fn release_of(view: &View, service: &Service) -> Option<Timestamp> {
     if is_written && !is_going_back(view, service) { rollout.begun.get(&service.spec.name).copied() } else { None }
 }
 
+/// Returns the time at which the rollback of a site began, while that is under way.
+pub(crate) fn recovery_of(view: &View, service: &Service) -> Option<Timestamp> {
+    let begun = rollout_of(view, service)?.begun.get(&service.spec.name)?;
+    (is_going_back(view, service) && view.verdict(&service.id)?.has_served).then_some(*begun)
+}
+
+/// Returns whether a site that is rolled back serves again. Its tasks have run since `all_run_since`.
+pub(super) fn recovery(plan: &mut Plan, view: &View, service: &Service, all_run_since: Timestamp) -> ProofState {
+    let Some(begun) = recovery_of(view, service) else { return ProofState::Passed };
+    let known = view.verdict(&service.id).and_then(|verdict| verdict.recovery.as_ref());
+    let wait = match known.filter(|known| known.begun == begun).map(|known| &known.state) {
+        Some(ended @ (ProofState::Passed | ProofState::Failed { .. })) => return ended.clone(),
+        Some(ProofState::Pending(_)) => patience(&service.spec),
+        None => FIRST_WORD,
+    };
+    let is_over = plan.has_come(plan.at_the_latest(all_run_since.max(begun)).plus(wait));
+    if is_over { ProofState::Passed } else { ProofState::Pending(String::new()) }
+}
+
 /// Returns the verdict on the release that is under way.
 pub fn proof<'a>(view: &'a View, service: &Service) -> Option<&'a ProofState> {
     let release = view.verdict(&service.id)?.release.as_ref()?;
@@ -41,13 +60,19 @@ pub(super) fn is_proving(view: &View, service: &Service) -> bool {
 
 /// Whether a new task must answer the leader before it gets visitors. That needs an old task that serves meanwhile.
 pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&TaskId>) -> bool {
-    let is_served = view.verdict(&service.id).is_some_and(|verdict| verdict.has_served && verdict.outage().is_none());
+    let is_served =
+        |site: &Service| view.verdict(&site.id).is_some_and(|verdict| verdict.has_served && verdict.outage().is_none());
+    // A gateway may name its backends only in its own configuration, so every service beside a site counts.
+    let is_backend = || {
+        view.verdict(&service.id).is_none_or(|verdict| !verdict.has_served)
+            && crate::census::is_visited(view, service)
+            && stack_of(service).is_some_and(|stack| view.services_of(stack).any(|other| is_served(other)))
+    };
     let stays =
         |task: &Arc<Task>| view.is_up(task) && task.spec_version != service.spec_version && Some(&task.id) != replaced;
-    is_served
-        && view
-            .service(&service.id)
-            .is_some_and(|stored| stored.spec_version == service.spec_version && release_of(view, stored).is_some())
+    view.service(&service.id)
+        .is_some_and(|stored| stored.spec_version == service.spec_version && release_of(view, stored).is_some())
+        && (is_served(service) || is_backend())
         && view.tasks_of_service(&service.id).any(stays)
 }
 
@@ -59,7 +84,7 @@ pub(super) fn is_proven(plan: &mut Plan, view: &View, service: &Service, all_run
         Some(ProofState::Failed { .. }) => return false,
         Some(ProofState::Pending(_)) => patience(&service.spec).saturating_mul(2),
         None if has_routes && !is_going_back(view, service) => FIRST_WORD,
-        None => return true,
+        None => return !matches!(recovery(plan, view, service, all_run_since), ProofState::Pending(_)),
     };
     let begun = release_of(view, service).unwrap_or(plan.now());
     plan.has_come(plan.at_the_latest(all_run_since.max(begun)).plus(wait))

@@ -9,6 +9,7 @@ use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
 use skep_model::task::ContainerSpec;
 use skep_model::task::TaskState;
+use skep_model::verdict::ProofState;
 use skep_model::volume::{HostVolumes, Marker};
 use skep_store::{Change, View};
 
@@ -127,6 +128,13 @@ impl<'a> Rollback<'a> {
             self.plan.wake(deadline);
         }
         self.is_done &= health.has_lasted(self.plan, service);
+        match super::proof::recovery(self.plan, self.view, service, health.all_run_since) {
+            ProofState::Passed => {}
+            ProofState::Pending(_) => self.is_done = false,
+            ProofState::Failed { reason, .. } => {
+                self.left.push(format!("After its rollback, {name} does not serve its visitors. {reason}"))
+            }
+        }
         !health.meets(Condition::Healthy)
     }
 

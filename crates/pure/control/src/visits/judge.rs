@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::explain::{Finding, Topic};
-use skep_model::service::Service;
+use skep_model::service::{Protocol, Service};
 use skep_model::task::Task;
 use skep_model::verdict::{
     CHECK_LABEL, FaultSeverity, FaultSource, PageAnswer, ProofState, ReleaseProof, SiteFault, SiteVerdict,
@@ -20,7 +20,8 @@ use crate::census::{Census, start_allowance};
 use crate::explain::probes::{Target, unreachable};
 use crate::explain::ways;
 use crate::explain::words::{hosts, names};
-use crate::stacks::{dependencies_ready_at, is_healthy, restarted_dependencies, rollout_of};
+use crate::routing::takings;
+use crate::stacks::{SILENT_START, dependencies_ready_at, is_deployed, is_healthy, restarted_dependencies, rollout_of};
 
 /// Time after which a site whose new tasks do not answer is down.
 const SLOW_START: Duration = Duration::from_secs(15);
@@ -39,6 +40,8 @@ pub(super) struct Case<'a> {
     /// The ports on which no host's proxy can listen.
     pub(super) closed_ports: &'a [u16],
     pub(super) release: Option<Timestamp>,
+    /// The beginning of its rollback, while that is under way.
+    pub(super) recovery: Option<Timestamp>,
     /// True if another service waits until this one listens.
     pub(super) is_awaited: bool,
     pub(super) now: Timestamp,
@@ -88,7 +91,41 @@ impl<'a> Case<'a> {
             };
             verdict.release = Some(ReleaseProof { begun, was_down, state });
         }
+        if let Some(begun) = self.recovery {
+            verdict.recovery = Some(ReleaseProof { begun, was_down: false, state: self.prove(begun, window) });
+        }
+        self.withhold_domains(&mut verdict);
         verdict
+    }
+
+    /// A first release that fails is not rolled back. So the domains that it took must return to their owner.
+    fn withhold_domains(&self, verdict: &mut SiteVerdict) {
+        let Some(giver) = takings::giver(self.view, self.service) else { return };
+        let has_failed = matches!(verdict.release, Some(ReleaseProof { state: ProofState::Failed { .. }, .. }));
+        let has_old_tasks = self.tasks.iter().any(|(task, _)| !self.service.is_current(task));
+        if has_failed && !self.has_good_revision() && is_deployed(self.view, self.service) {
+            verdict.has_served = false;
+            verdict.fault = Some(SiteFault {
+                severity: FaultSeverity::Down,
+                source: FaultSource::Route,
+                says: format!("Its deploy has failed, so {} keeps the domains.", giver.spec.name),
+                advice: format!("`skep stack history {}` has the cause. Mend it, and deploy again.", self.stack()),
+            });
+        } else if has_old_tasks {
+            verdict.has_served &= self.before.has_served;
+        }
+    }
+
+    /// Whether a task on probation may get visitors.
+    pub(super) fn may_serve(&self, task: &Task) -> bool {
+        let Some((_, sight)) = self.tasks.iter().find(|(own, _)| own.id == task.id) else { return false };
+        let listens = |sight: &Sight| sight.open_ports().next().is_some();
+        // A backend has no port that is known to matter. It must listen if its old tasks do.
+        let is_behind = !self.before.has_served
+            && !listens(sight)
+            && self.serving().any(|(_, old)| !old.is_well() || listens(old))
+            && self.now.since(task.meta.updated_at) < self.limited(SILENT_START);
+        sight.is_well() && !is_behind
     }
 
     fn versions(&self) -> Versions {
@@ -126,6 +163,15 @@ impl<'a> Case<'a> {
         };
         let published = BTreeSet::from_iter(Target::published(self.service).map(|target| target.port));
         verdict.main_port = sight.open_ports().chain(verdict.main_port).filter(|port| published.contains(port)).min();
+        let ports = self.service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        verdict.served_ports = ports
+            .filter(|port| port.protocol == Protocol::Tcp && port.published_port != 0)
+            .filter_map(|port| {
+                let known = self.before.served_ports.get(&port.published_port).copied();
+                let target = if sight.listens_on(port.target_port) { port.target_port } else { known? };
+                Some((port.published_port, target))
+            })
+            .collect();
         verdict.has_served = verdict.main_port.is_some() || !self.site.routed.is_empty();
         if !self.site.routed.is_empty() {
             verdict.default_port = sight.implied_port;
@@ -232,6 +278,7 @@ impl<'a> Case<'a> {
 
     /// Time for which a new task may show its trouble.
     fn allowance(&self, sight: &Sight) -> Duration {
+        let served = &self.before.served_ports;
         let usual = match sight.trouble_for(Duration::ZERO) {
             Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => WRONG_ANSWER,
             // A gateway may wait for a service that only its own configuration names.
@@ -241,7 +288,9 @@ impl<'a> Case<'a> {
                 WARMING_UP
             }
             _ if sight.has_started => WRONG_ANSWER,
-            Some(Trouble::PortClosed(_)) if sight.open_ports().any(|port| Some(port) == self.before.main_port) => {
+            Some(Trouble::PortClosed(_))
+                if !served.is_empty() && served.values().all(|port| sight.listens_on(*port)) =>
+            {
                 WRONG_ANSWER
             }
             // Waiting costs no visitor anything here.
@@ -255,6 +304,10 @@ impl<'a> Case<'a> {
             }
             Some(_) | None => WARMING_UP,
         };
+        self.limited(usual)
+    }
+
+    fn limited(&self, usual: Duration) -> Duration {
         // The update gives a task up at its deadline, too, and knows no cause.
         let before_deadline = crate::census::patience(&self.service.spec).mul_f64(0.8);
         start_allowance(&self.service.spec, usual).min(before_deadline)
@@ -273,10 +326,12 @@ impl<'a> Case<'a> {
     }
 
     fn was_down(&self) -> bool {
+        self.before.outage().is_some() && !self.follows_failure() && self.has_good_revision()
+    }
+
+    fn has_good_revision(&self) -> bool {
         let good = self.view.last_good(self.stack());
-        self.before.outage().is_some()
-            && !self.follows_failure()
-            && good.is_some_and(|good| good.content.services.contains_key(&self.service.spec.name))
+        good.is_some_and(|good| good.content.services.contains_key(&self.service.spec.name))
     }
 
     fn is_stack_written(&self) -> bool {
@@ -329,15 +384,16 @@ impl<'a> Case<'a> {
             }
             let Finding { says, advice, .. } = self.describe(trouble);
             // A service that is yet to come may be the missing one, unless it waits for this task.
-            let may_fail = self.is_stack_written() || task.is_on_probation;
-            if may_fail && until.since(self.stack_settles_at().max(*since)) >= self.allowance(sight) {
+            let may_fail = self.is_stack_written() || task.is_on_probation || self.recovery.is_some();
+            let since = (*since).max(self.recovery.unwrap_or_default());
+            if may_fail && until.since(self.stack_settles_at().max(since)) >= self.allowance(sight) {
                 return failed(
                     &says,
                     &format!("{advice} The label skep.update-deadline gives a slow start more time."),
                     Some(task),
                 );
             }
-            return ProofState::Pending(if until.since(*since) >= RELEASE_PERIOD { says } else { String::new() });
+            return ProofState::Pending(if until.since(since) >= RELEASE_PERIOD { says } else { String::new() });
         }
         // A canary's trial has its own comparison.
         if self.view.holding_trial(self.service).is_none()

@@ -23,7 +23,7 @@ pub use self::sight::PAGE_TIMEOUT;
 use self::sight::{PERIOD, RELEASE_PERIOD, Sight};
 pub use self::sites::{Page, Sites};
 use self::traffic::Window;
-use crate::stacks::{is_going_back, release_of, restarted_dependencies, rollout_of};
+use crate::stacks::{is_going_back, recovery_of, release_of, restarted_dependencies, rollout_of};
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::Service;
 use skep_model::task::Task;
@@ -156,14 +156,14 @@ impl Visitor {
                 continue;
             }
             let site = sites.by_service.get(&service.id).unwrap_or(&no_site);
-            let release = release_of(view, service);
+            let (release, recovery) = (release_of(view, service), recovery_of(view, service));
             has_release |= release.is_some() && !site.entry_ports.is_empty();
             let tasks = Vec::from_iter(view.tasks_of_service(&service.id).filter(|task| is_checked(view, task)));
             let before = last_verdict(view, service);
             let is_awaited = awaited.contains(&service.id);
             for task in &tasks {
                 let sight = self.sights.entry(task.id.clone()).or_insert_with(|| Sight::new(task, now));
-                sight.follow(site, service, task, &before, release, is_awaited);
+                sight.follow(site, service, task, &before, release.or(recovery), is_awaited);
             }
             let tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, &self.sights[&task.id])));
             let case = Case {
@@ -174,6 +174,7 @@ impl Visitor {
                 tasks,
                 closed_ports: &closed_ports,
                 release,
+                recovery,
                 is_awaited,
                 now,
             };
@@ -181,11 +182,11 @@ impl Visitor {
             // A failed release's tasks must not get visitors while they wait for their rollback.
             let is_over = release.is_none() && !is_going_back(view, service);
             let is_needed = !view.tasks_of_service(&service.id).any(|task| view.is_up(task));
-            let is_well = |task: &Task| self.sights.get(&task.id).is_some_and(Sight::is_well);
+            let is_unproven_site = !verdict.has_served && sites.by_service.contains_key(&service.id);
             round.changes.extend(end_probations(view, service, |task| {
-                is_over || is_needed || !verdict.has_served || is_well(task)
+                is_over || is_needed || is_unproven_site || case.may_serve(task)
             }));
-            if release.is_some() {
+            if release.or(recovery).is_some() {
                 round.has_come(now.plus(RELEASE_PERIOD), now);
             }
             if stored != Some(&verdict) {
@@ -278,10 +279,14 @@ fn end_probations(view: &View, service: &Service, may_end: impl Fn(&Task) -> boo
     waiting.filter(move |task| may_end(task)).map(|task| Change::EndProbation { task_id: task.id.clone() })
 }
 
-/// Returns the dependencies of a deploy's sites and failing services. It matters when they begin to listen.
+/// Returns the services of which it matters when they begin to listen: backends on probation, and the dependencies of
+/// a deploy's sites and failing services.
 fn awaited_services<'a>(view: &'a View, sites: &Sites) -> BTreeSet<&'a ServiceId> {
     let mut awaited = BTreeSet::new();
     for service in view.services() {
+        if view.tasks_of_service(&service.id).any(|task| task.is_on_probation && task.is_live()) {
+            awaited.extend((!sites.by_service.contains_key(&service.id)).then_some(&service.id));
+        }
         if rollout_of(view, service).is_none() {
             continue;
         }

@@ -120,7 +120,7 @@ impl Sight {
         self.listeners.iter().flatten().filter(|listener| !listener.is_loopback).map(|listener| listener.port)
     }
 
-    fn listens_on(&self, port: u16) -> bool {
+    pub(super) fn listens_on(&self, port: u16) -> bool {
         self.open_ports().any(|open| open == port)
     }
 
@@ -172,12 +172,11 @@ impl Sight {
         }
         let closed = self.listeners.as_ref().and_then(|_| {
             let of_route = silent_ports.into_iter().find(|port| !self.listens_on(*port)).map(Trouble::RouteClosed);
-            let needed = match verdict.main_port.filter(|port| published.contains(port)) {
-                None if !has_other_way && !published.iter().any(|port| self.listens_on(*port)) => {
-                    published.first().copied()
-                }
-                main => main.filter(|port| !self.listens_on(*port)),
-            };
+            let is_shut = !has_other_way && !published.iter().any(|port| self.listens_on(*port));
+            let needed = verdict
+                .needed_ports(service)
+                .find(|port| published.contains(port) && !self.listens_on(*port))
+                .or(published.first().copied().filter(|_| is_shut));
             of_route.or(needed.map(Trouble::PortClosed))
         });
         let found = self

@@ -139,7 +139,7 @@ impl Sites {
             }
         }
         for service in view.services() {
-            let has_routes = may_have_routes(&service.spec);
+            let has_routes = may_have_routes(&service.spec) && takings::taker(view, service).is_none();
             let is_published = Target::published(service).any(|target| target.protocol == Protocol::Tcp);
             if !(has_routes || is_published) || !is_visited(view, service) {
                 continue;

@@ -116,3 +116,12 @@ fn visitors_errors_count_if_they_last_and_a_scanner_neither_raises_nor_hides_the
     site.rates = scanned;
     assert_eq!(site.pass(40).pop(), Some(None));
 }
+
+#[test]
+fn clients_that_give_up_are_errors_unless_the_service_has_long_polls() {
+    for (held, expected) in [(0.0, Some(Down)), (1.0, None)] {
+        let mut site = Site::new();
+        site.rates = RequestCounts { requests: 3.0, errors: 2.0, abandoned: 2.0, held, ..RequestCounts::default() };
+        assert_eq!(site.pass(60).pop(), Some(expected));
+    }
+}

@@ -42,6 +42,8 @@ pub(super) struct Window {
     doubted_since: Option<Timestamp>,
     /// The versions that have caused the errors.
     versions: Option<Versions>,
+    /// Until this time the service counts as one with long polls, whose clients leave without being failed.
+    holds_requests_until: Timestamp,
 }
 
 impl Window {
@@ -49,7 +51,14 @@ impl Window {
         Self { undecided_until: now.plus(LONGEST_DOUBT), ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, counts: RequestCounts, now: Timestamp) {
+    pub(super) fn add(&mut self, mut counts: RequestCounts, now: Timestamp) {
+        if counts.held > 0.0 {
+            self.holds_requests_until = now.plus(REMEMBERED);
+        }
+        if now < self.holds_requests_until {
+            counts.errors -= counts.abandoned;
+            counts.refused += counts.abandoned;
+        }
         let requests = (counts.requests - counts.refused).min(u32::MAX.into()) as u64;
         if requests > 0 && now > self.skips_until {
             self.reports.push_back((now, Attempts { requests, errors: (counts.errors as u64).min(requests) }));

@@ -7,14 +7,13 @@ use skep_control::census::{Census, Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
 use skep_model::automation::canary::Canary;
 use skep_model::backup::ReleaseBackup;
-use skep_model::check::CheckFailure;
 use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
 use skep_model::stack::{Content, Outcome, Phase, Stack};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
-use skep_model::verdict::{FaultSeverity, FaultSource, ProofState};
+use skep_model::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -107,6 +106,8 @@ fn unserved(view: &View, stack: &str) -> (bool, Vec<String>) {
         let Some(verdict) = view.verdict(&service.id) else { continue };
         let stayed_down =
             verdict.outage().is_some() && verdict.release.as_ref().is_some_and(|release| release.was_down);
+        is_down |= verdict.outage().is_some()
+            && matches!(verdict.recovery, Some(ReleaseProof { state: ProofState::Failed { .. }, .. }));
         is_down |= stayed_down && (verdict.has_served || skep_routes::selection::may_have_routes(&service.spec));
         is_down |= verdict
             .fault
@@ -182,9 +183,9 @@ fn remark_when_done(view: &View, service: &Service) -> &'static str {
 
 /// Whether the deploy gives the service up before its deadline.
 fn has_known_fault(view: &View, service: &Service) -> bool {
-    let cannot_be_checked = view.tasks_of_service(&service.id).any(|task| {
-        task.is_live() && task.status.check.as_ref().is_some_and(|check| check.kind == CheckFailure::CannotRun)
-    });
+    let cannot_be_checked = view
+        .tasks_of_service(&service.id)
+        .any(|task| task.is_live() && task.status.check.as_ref().is_some_and(|check| check.allowance().is_some()));
     cannot_be_checked
         || matches!(skep_control::stacks::proof(view, service), Some(ProofState::Pending(reason)) if !reason.is_empty())
 }
