@@ -73,7 +73,12 @@ pub(crate) fn normalize(head: &mut Parts) -> Option<()> {
 
 fn is_valid_host(host: &HeaderValue) -> bool {
     host.to_str().map(path::split_host).is_ok_and(|(name, port)| {
-        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b':' | b'[' | b']'))
+        // A server would end `admin.test:1:2` at its first colon.
+        let is_address = name
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+            .is_some_and(|inner| inner.parse::<std::net::Ipv6Addr>().is_ok());
+        (is_address || name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')))
             && port.unwrap_or_default().bytes().all(|byte| byte.is_ascii_digit())
     })
 }

@@ -50,7 +50,9 @@ pub(crate) async fn serve(
     exchange.describe(&mut head.headers, &entry.listen);
     let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
     let is_dashboard = config.dashboard.is_some() && is_for_dashboard(&exchange, &head);
-    let router = route(&exchange, entry, &head).filter(|_| is_valid && !is_dashboard);
+    let routed = route(&exchange, entry, &head).filter(|_| !is_dashboard);
+    let is_valid = is_valid && !routed.as_ref().is_some_and(|routed| routed.evades_guard);
+    let router = routed.filter(|_| is_valid).map(|routed| routed.router);
     // The dashboard has its audit log, and its URLs may have a part of the session.
     if !is_dashboard {
         record.routed(&exchange, &head, router);
@@ -111,7 +113,12 @@ fn is_for_dashboard(Exchange { table, client, .. }: &Exchange<'_>, head: &Parts)
     client.tls.is_some() && config.is_dashboard(&client.entry_point, &host(head).to_ascii_lowercase(), hostname)
 }
 
-fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head: &Parts) -> Option<usize> {
+struct Routed {
+    router: usize,
+    evades_guard: bool,
+}
+
+fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head: &Parts) -> Option<Routed> {
     let host = match client.side {
         Side::Public => host(head),
         _ if client.caller.is_empty() => return None,
@@ -133,7 +140,8 @@ fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head
         ..Subject::new(&host, client.address.ip())
     };
     let traffic = if client.tls.is_some() { Traffic::Https } else { Traffic::Http };
-    table.plan.config.route(entry, traffic, &subject)
+    let router = table.plan.config.route(entry, traffic, &subject)?;
+    Some(Routed { router, evades_guard: table.plan.config.evades_guard(entry, router, &subject) })
 }
 
 /// Returns the router and its service, or the status of the refusal.

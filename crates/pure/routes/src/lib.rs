@@ -29,6 +29,7 @@ pub mod dashboard;
 mod default_rule;
 mod dialect;
 mod expression;
+mod guards;
 mod harmless;
 mod options;
 

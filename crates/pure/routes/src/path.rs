@@ -2,9 +2,14 @@
 //! `/public/%2e%2e/admin` means.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use http::Uri;
-use percent_encoding::{AsciiSet, CONTROLS, percent_encode, percent_encode_byte, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, CONTROLS, percent_decode_str, percent_encode, percent_encode_byte, utf8_percent_encode,
+};
+
+use crate::options::Options;
 
 /// Characters whose escaped form has another meaning than the plain one (RFC 3986, section 2.2).
 const RESERVED: &[u8] = b":/?#[]@!$&'()*+,;=%";
@@ -55,18 +60,23 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.as_bytes().windows(2).any(|pair| pair == b"//" || pair == b"/." || pair == b"..") {
         return Some(path);
     }
+    let is_disguised = path.split('/').any(|segment| segment != ".." && leads_up(segment));
+    (!is_disguised).then(|| resolve_dots(&path).into())
+}
+
+fn resolve_dots(path: &str) -> String {
     let mut segments = Vec::new();
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
             ".." => drop(segments.pop()),
-            _ if leads_up(segment) => return None,
+
             _ => segments.push(segment),
         }
     }
     // A last segment `.` or `..` names a folder (RFC 3986, section 5.2.4).
     segments.extend(matches!(path.rsplit('/').next(), Some("" | "." | "..")).then_some(""));
-    Some(format!("/{}", segments.join("/")).into())
+    format!("/{}", segments.join("/"))
 }
 
 /// Whether any kind of server could find a `..` segment in the path. Some decode `%2F`, some take a backslash for a
@@ -79,6 +89,28 @@ pub(crate) fn leads_up(path: &str) -> bool {
 /// The path as rules and middlewares see it: decoded, except for reserved characters.
 pub fn decode(path: &str) -> Cow<'_, str> {
     unescape(path, |byte| !RESERVED.contains(&byte)).unwrap_or(path.into())
+}
+
+/// Returns the other paths for which a server may take this decoded one. Servers decode reserved characters, once or
+/// twice, take a backslash for a slash, drop the parameters of a segment, or stop at a zero byte, and then resolve dots.
+pub(crate) fn other_readings(path: &str) -> Vec<String> {
+    if !path.contains(['%', '\\', ';', '\0']) {
+        return Vec::new();
+    }
+    let decoded = |path: &str| percent_decode_str(path).decode_utf8_lossy().into_owned();
+    let without_parameters =
+        |path: &str| Vec::from_iter(path.split('/').filter_map(|segment| segment.split(';').next())).join("/");
+    let steps: [&dyn Fn(&str) -> String; 6] =
+        [&without_parameters, &decoded, &decoded, &|path| path.replace('\\', "/"), &without_parameters, &|path| {
+            path.split(['\0', '?', '#']).next().unwrap_or_default().to_owned()
+        }];
+    let mut readings = BTreeSet::from([path.to_owned()]);
+    for step in steps {
+        readings.extend(Vec::from_iter(readings.iter().map(|reading| step(reading))));
+    }
+    readings.extend(Vec::from_iter(readings.iter().map(|reading| resolve_dots(reading))));
+    readings.remove(path);
+    Vec::from_iter(readings)
 }
 
 /// Returns `uri` with its path replaced by `path`, escaped as needed. The query stays.
@@ -95,6 +127,29 @@ pub fn split_host(host: &str) -> (&str, Option<&str>) {
         Some((name, port)) if !port.ends_with(']') => (name, Some(port)),
         _ => (host, None),
     }
+}
+
+/// Options of `encodedCharacters`, each with the escape that it allows in paths.
+const ESCAPES: [(&str, &str); 7] = [
+    ("allowencodedslash", "%2F"),
+    ("allowencodedbackslash", "%5C"),
+    ("allowencodednullcharacter", "%00"),
+    ("allowencodedsemicolon", "%3B"),
+    ("allowencodedpercent", "%25"),
+    ("allowencodedquestionmark", "%3F"),
+    ("allowencodedhash", "%23"),
+];
+
+/// Reads the options of `encodedCharacters`.
+pub(crate) fn refused_escapes(
+    options: &mut Options,
+    are_allowed_by_default: bool,
+) -> Result<Vec<&'static str>, String> {
+    let mut refused = Vec::new();
+    for (key, escape) in ESCAPES {
+        refused.extend((!options.flag_or(key, are_allowed_by_default)?).then_some(escape));
+    }
+    Ok(refused)
 }
 
 #[cfg(test)]

@@ -84,7 +84,9 @@ impl Arrival<'_> {
             CallTest::Method(methods) => in_any_case(methods, self.request?.method.as_str()),
             CallTest::Path(paths) => {
                 let asked = path::decode(self.request?.uri.path());
-                paths.iter().any(|pattern| fits(&path::decode(pattern), &asked))
+                let is_listed = |asked: &str| paths.iter().any(|pattern| fits(&path::decode(pattern), asked));
+                let outcome = is_listed(&asked);
+                path::other_readings(&asked).iter().all(|reading| is_listed(reading) == outcome).then_some(outcome)?
             }
             CallTest::Header(name, values) => {
                 let lines = self.request?.headers.get_all(name).iter();

@@ -20,6 +20,8 @@ pub struct Subject<'a> {
     pub host: &'a str,
     /// The request's path, as [`crate::path::decode`] returns it.
     pub path: &'a str,
+    /// True to match the path as Express and ASP.NET do: in any case, and with or without a final slash.
+    pub is_lenient: bool,
     pub client: IpAddr,
     pub request: Option<&'a Parts>,
     /// The service that an east-west request comes from.
@@ -34,7 +36,7 @@ impl<'a> Subject<'a> {
     }
 
     pub fn new(host: &'a str, client: IpAddr) -> Self {
-        Self { host, path: "", client, request: None, caller: "", alpn: &[] }
+        Self { host, path: "", is_lenient: false, client, request: None, caller: "", alpn: &[] }
     }
 }
 
@@ -71,6 +73,22 @@ enum Pattern {
 impl Pattern {
     fn regex(text: &str) -> Result<Self> {
         Regex::new(text).map(Self::Regex)
+    }
+
+    fn matches_leniently(&self, path: &str) -> bool {
+        let bare = path.trim_end_matches('/');
+        let rest_after = |start: &str| {
+            path.split_at_checked(start.len()).filter(|(own, _)| own.eq_ignore_ascii_case(start)).map(|(_, rest)| rest)
+        };
+        match self {
+            Self::Exact(exact) => bare.eq_ignore_ascii_case(exact.trim_end_matches('/')),
+            Self::Prefix(prefix) => rest_after(prefix).is_some(),
+            Self::Segments(start) => rest_after(start).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            Self::Regex(_) | Self::Suffix(_) | Self::Wildcard(_) => {
+                let lower = path.to_ascii_lowercase();
+                [path, bare, &lower, &lower[..bare.len()]].iter().any(|spelling| self.matches(spelling))
+            }
+        }
     }
 
     fn matches(&self, text: &str) -> bool {
@@ -141,6 +159,7 @@ impl Rule {
     pub fn matches(&self, subject: &Subject<'_>) -> bool {
         self.0.holds(&|matcher| match matcher {
             Matcher::Host(pattern) => pattern.matches(subject.host),
+            Matcher::Path(pattern) if subject.is_lenient => pattern.matches_leniently(subject.path),
             Matcher::Path(pattern) => pattern.matches(subject.path),
             Matcher::Client(network) => network.contains(&subject.client),
             Matcher::Caller(name) => name.eq_ignore_ascii_case(subject.caller),

@@ -77,6 +77,7 @@ pub struct Listen {
     pub(crate) expects_tls: bool,
     pub(crate) is_default: bool,
     pub(crate) middlewares: Vec<String>,
+    pub(crate) refused_escapes: Vec<&'static str>,
     pub(crate) tls: Option<RouterTls>,
     pub(crate) redirection: Options,
 }
@@ -251,6 +252,7 @@ impl Listen {
             max_header_bytes: 64 << 10,
             is_default: false,
             middlewares: Vec::new(),
+            refused_escapes: Vec::new(),
             tls: None,
             redirection: Options::default(),
         }
@@ -280,6 +282,9 @@ impl Listen {
                 .clamp(8 << 10, 16 << 20),
             is_default: options.flag("asdefault")?,
             middlewares: options.words("http.middlewares"),
+            refused_escapes: options
+                .section("http.encodedcharacters")
+                .read(|section| crate::path::refused_escapes(section, true))?,
             tls: options.switched("http.tls", RouterTls::read)?,
             redirection: options.section("http.redirections.entrypoint"),
             ..usual

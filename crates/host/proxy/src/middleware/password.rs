@@ -6,6 +6,7 @@ use std::sync::{LazyLock, Mutex};
 use aws_lc_rs::{constant_time, digest, hmac};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
+use sha_crypt::{PasswordVerifier, ShaCrypt};
 use skep_os::locked;
 use tokio::sync::Semaphore;
 
@@ -54,6 +55,7 @@ fn matches(password: &str, hash: &str) -> bool {
             is_equal(sum, &BASE64_STANDARD.encode(sha1))
         }
         (None, ["", kind @ ("apr1" | "1"), salt, sum]) => is_equal(sum, &md5_crypt(password.as_bytes(), kind, salt)),
+        (None, ["", "5" | "6", ..]) => ShaCrypt::default().verify_password(password.as_bytes(), hash).is_ok(),
         _ => bcrypt::verify(password, hash).unwrap_or(false),
     }
 }
@@ -74,4 +76,19 @@ fn md5_crypt(password: &[u8], kind: &str, salt: &str) -> String {
     let output_order: [usize; 16] = [12, 6, 0, 13, 7, 1, 14, 8, 2, 15, 9, 3, 5, 10, 4, 11];
     let bits = u128::from_le_bytes(output_order.map(|position| sum[position]));
     (0..22).map(|digit| char::from(DIGITS[(bits >> (6 * digit)) as usize % 64])).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sha_2_hashes_of_openssl_are_read() {
+        for hash in [
+            "$5$salt$hl4Rhf9.2lL4VtvgUVRm7q6IVVQfp1Cxn0Lijv.X708",
+            "$6$salt$oQvOEkVYf/a5LtS77fYV1dKX1JBmvRfZJZbmPYDXI096tG4taVVh18fMNNs1QF7sGU4MZeaJ6J6PBcr6uUSRA0",
+        ] {
+            assert!(matches("door", hash) && !matches("Door", hash), "{hash}");
+        }
+    }
 }

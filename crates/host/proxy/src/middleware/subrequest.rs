@@ -109,7 +109,8 @@ pub(super) async fn authorize(
     let passed = response.headers().iter().filter(|(name, _)| is_passed(name.as_str()));
     head.headers.extend(passed.map(|(name, value)| (name.clone(), value.clone())));
     let is_wanted = |cookie: &&HeaderValue| {
-        options.cookies.iter().any(|name| cookie.as_bytes().starts_with(format!("{name}=").as_bytes()))
+        options.is_like_nginx
+            || options.cookies.iter().any(|name| cookie.as_bytes().starts_with(format!("{name}=").as_bytes()))
     };
     Continue(response.headers().get_all(SET_COOKIE).iter().filter(is_wanted).cloned().collect())
 }

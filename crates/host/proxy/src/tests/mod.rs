@@ -3,6 +3,7 @@
 
 mod backends;
 mod certificates;
+mod guards;
 mod limits;
 mod middlewares;
 mod raw;

@@ -13,7 +13,7 @@ const EXCHANGES_PER_ROUND: usize = 200;
 const EXPRESSIONS_PER_ROUND: usize = 60;
 
 /// Seeds of the rounds. There are none if Traefik is not installed.
-fn seeds() -> std::ops::Range<u64> {
+pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).map_or(1, |text| text.parse().unwrap());
     let mut folders = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     folders.retain(|folder| folder.join("traefik").exists());
@@ -25,20 +25,20 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 /// A linear congruential generator, so that a seed means the same cases with every version of `rand`.
-struct Dice(u64);
+pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
-    fn below(&mut self, limit: usize) -> usize {
+    pub(super) fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % limit
     }
 
     /// Picks one of the choices between `¦`.
-    fn pick<'a>(&mut self, choices: &'a str) -> &'a str {
+    pub(super) fn pick<'a>(&mut self, choices: &'a str) -> &'a str {
         choices.split('¦').nth(self.below(choices.split('¦').count())).unwrap()
     }
 
-    fn several(&mut self, most: usize, choices: &str) -> String {
+    pub(super) fn several(&mut self, most: usize, choices: &str) -> String {
         (0..self.below(most + 1)).map(|_| self.pick(choices)).collect()
     }
 }
@@ -48,17 +48,26 @@ fn bytes(text: &str) -> Vec<u8> {
     text.split('ÿ').map(str::as_bytes).collect::<Vec<_>>().join(&0xff)
 }
 
+/// The port stays bound, so that no other test gets it. With `SO_REUSEADDR` on both, another program can listen on it.
+pub(super) fn reserve_port() -> (impl Sized, SocketAddr) {
+    let reserved = socket().unwrap();
+    rustix::net::sockopt::set_socket_reuseaddr(&reserved, true).unwrap();
+    rustix::net::bind(&reserved, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = rustix::net::getsockname(&reserved).unwrap().try_into().unwrap();
+    (reserved, address)
+}
+
 /// Both proxies with the same routers, and one task behind them.
-struct Pair {
-    host: Host,
+pub(super) struct Pair {
+    pub(super) host: Host,
     task: Scripted,
     traefik: Child,
-    traefik_address: SocketAddr,
+    pub(super) traefik_address: SocketAddr,
     _folder: tempfile::TempDir,
 }
 
 impl Pair {
-    async fn start(routers: &str) -> Self {
+    pub(super) async fn start(routers: &str) -> Self {
         let routers = format!("{routers} R.ready.rule=Host(`ready`) R.ready.service=s");
         let task = Scripted::start();
         let host = Host::new("");
@@ -72,11 +81,7 @@ impl Pair {
         }
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("routes.toml"), file).unwrap();
-        // The port stays bound, so that no other test gets it. With `SO_REUSEADDR` on both, Traefik can listen on it.
-        let reserved = socket().unwrap();
-        rustix::net::sockopt::set_socket_reuseaddr(&reserved, true).unwrap();
-        rustix::net::bind(&reserved, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let traefik_address: SocketAddr = rustix::net::getsockname(&reserved).unwrap().try_into().unwrap();
+        let (_reserved, traefik_address) = reserve_port();
         let traefik = Command::new("traefik")
             .args(["--global.checkNewVersion=false", "--providers.file.filename=routes.toml"])
             .args(["--providers.file.watch=false", "--providers.providersThrottleDuration=1ms"])
@@ -150,7 +155,7 @@ fn comparable(message: &Message) -> String {
     format!("{} {count} {headers:?} {body}", unescaped(word))
 }
 
-fn report(faults: &[String]) {
+pub(super) fn report(faults: &[String]) {
     assert!(faults.is_empty(), "{} differences:\n{}", faults.len(), faults[..faults.len().min(20)].join("\n"));
 }
 

@@ -37,7 +37,11 @@ impl<'a> Compiler<'a> {
                     if !self.files.contains_key(&file) {
                         return Err(format!("{users} does not exist, or lacks the key auth"));
                     }
-                    self.read(owner, "basicauth", options([("usersfile", &file), ("realm", realm)]))?
+                    self.read(
+                        owner,
+                        "basicauth",
+                        options([("usersfile", &file), ("realm", realm), ("removeheader", &true.to_string())]),
+                    )?
                 }
                 RouteFilter::ExternalAuth { url, service, sign_in_url, response_headers } => {
                     let values =

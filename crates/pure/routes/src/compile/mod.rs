@@ -85,6 +85,7 @@ pub fn compile<'a>(settings: &Labels, routed: impl IntoIterator<Item = &'a Route
     let mut config = compiler.config;
     config.settings = settings;
     index(&mut config);
+    config.has_guards = config.finds_guards();
     config
 }
 

@@ -133,6 +133,9 @@ impl<'a> Compiler<'a> {
         };
         if !is_tcp {
             router.middlewares.splice(..0, self.chain("http", &listen.middlewares, None)?);
+            if !listen.refused_escapes.is_empty() {
+                router.middlewares.insert(0, Arc::new(Middleware::RefuseEscapes(listen.refused_escapes.clone())));
+            }
         }
         let Some(tls) = tls else {
             let needs_tls = is_tcp && router.rule.requires_exact_host();

@@ -22,23 +22,13 @@ use self::headers::Headers;
 use self::limits::{ClientAddress, Rate, Source};
 use self::rewrite::{Redirect, Rewrite};
 use crate::options::Options;
+use crate::path::refused_escapes;
 use crate::regexp::Regex;
 use crate::service::Transport;
 use crate::{Files, Result};
 
 /// Limit of a body that is held in memory.
 pub const MAX_BUFFER_BYTES: u64 = 1 << 20;
-
-/// Options of `encodedCharacters`, each with the escape that it allows in paths.
-const ESCAPES: [(&str, &str); 7] = [
-    ("allowencodedslash", "%2F"),
-    ("allowencodedbackslash", "%5C"),
-    ("allowencodednullcharacter", "%00"),
-    ("allowencodedsemicolon", "%3B"),
-    ("allowencodedpercent", "%25"),
-    ("allowencodedquestionmark", "%3F"),
-    ("allowencodedhash", "%23"),
-];
 
 pub enum Middleware {
     Rewrite(Rewrite),
@@ -192,13 +182,7 @@ impl Middleware {
                 service: references.service(&options.required::<String>("service")?)?,
                 query: options.text("query").unwrap_or_default(),
             },
-            "encodedcharacters" => {
-                let mut refused = Vec::new();
-                for (key, escape) in ESCAPES {
-                    refused.extend((!options.flag(key)?).then_some(escape));
-                }
-                Self::RefuseEscapes(refused)
-            }
+            "encodedcharacters" => Self::RefuseEscapes(refused_escapes(options, false)?),
             "passtlsclientcert" if options.flag("pem")? => Self::PassClientCertificate,
             _ => return Err(options.invalid("", "unknown or unsupported middleware")),
         })
@@ -214,14 +198,15 @@ impl Users {
     fn read(options: &mut Options, references: &mut dyn References, is_digest: bool) -> Result<Self> {
         let realm = options.text("realm").unwrap_or_else(|| "traefik".to_owned());
         let lines = options.files("usersfile", references.files())? + &options.words("users").join("\n");
-        let is_known = |hash: &str| ["$apr1$", "$1$", "$2", "{SHA}"].iter().any(|start| hash.starts_with(start));
+        let is_known =
+            |hash: &str| ["$apr1$", "$1$", "$2", "$5$", "$6$", "{SHA}"].iter().any(|start| hash.starts_with(start));
         let user = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
             [name, hash] if !is_digest && is_known(hash) => Ok((name.to_owned(), hash.to_owned())),
             [name, own, hash] if is_digest && own == realm => Ok((name.to_owned(), hash.to_owned())),
             _ if is_digest => Err(options.invalid("users", format!("each user must be name:{realm}:hash"))),
             _ => Err(options.invalid(
                 "users",
-                "each user must be name:hash, by bcrypt, MD5 or SHA-1; in a stack file, write $$ for $",
+                "each user must be name:hash, by bcrypt, MD5 or SHA; in a stack file, write $$ for $",
             )),
         };
         let lines = lines.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));

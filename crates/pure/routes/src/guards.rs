@@ -1,0 +1,62 @@
+//! Finds requests that would pass an open route, although the application may take their path for a guarded route's.
+
+use std::sync::Arc;
+
+use crate::config::{Config, EntryPoint, Router};
+use crate::middleware::Middleware;
+use crate::path::other_readings;
+use crate::rule::Subject;
+use crate::service::ServiceKind;
+
+fn guards(router: &Router) -> impl Iterator<Item = &Arc<Middleware>> {
+    router.middlewares.iter().filter(|middleware| {
+        matches!(
+            ***middleware,
+            Middleware::BasicAuth(_)
+                | Middleware::DigestAuth(_)
+                | Middleware::ForwardAuth(_)
+                | Middleware::AllowList { .. }
+        )
+    })
+}
+
+/// Whether the rule keeps pages out, as ``!PathPrefix(`/admin`)`` does.
+fn has_exception(router: &Router) -> bool {
+    router.rule_text.contains('!')
+}
+
+impl Config {
+    pub(crate) fn finds_guards(&self) -> bool {
+        self.routers
+            .iter()
+            .any(|router| guards(router).next().is_some() || self.is_dead_end(router) || has_exception(router))
+    }
+
+    fn is_dead_end(&self, router: &Router) -> bool {
+        router.service.is_none_or(|service| matches!(self.services[service].kind, ServiceKind::Noop))
+    }
+
+    /// Whether another reading of the path leads to a guard that the router at `position` lacks.
+    pub fn evades_guard(&self, entry: &EntryPoint, position: usize, subject: &Subject<'_>) -> bool {
+        let taken = &self.routers[position];
+        if !self.has_guards || self.is_dead_end(taken) {
+            return false;
+        }
+        let is_guarded = |path: &str, is_lenient: bool| {
+            let Some(other) = self.route(entry, taken.traffic, &Subject { path, is_lenient, ..*subject }) else {
+                return has_exception(taken);
+            };
+            let other = &self.routers[other];
+            let has_more = guards(other).any(|guard| !guards(taken).any(|own| Arc::ptr_eq(own, guard)));
+            // `/Admin` may be an ordinary page of an application that does not have the guarded `/admin`.
+            self.is_dead_end(other) || (has_more && (!is_lenient || self.share_a_server(taken, other)))
+        };
+        is_guarded(subject.path, true)
+            || other_readings(subject.path).iter().any(|path| is_guarded(path, false) || is_guarded(path, true))
+    }
+
+    fn share_a_server(&self, one: &Router, other: &Router) -> bool {
+        let others = self.servers_of(other);
+        self.servers_of(one).iter().any(|own| others.iter().any(|server| server.location == own.location))
+    }
+}
