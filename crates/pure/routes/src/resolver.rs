@@ -31,6 +31,8 @@ pub struct Resolver {
     pub key_type: KeyType,
     /// Common name of the root to which the chain should lead, if the server offers several.
     pub preferred_chain: Option<String>,
+    /// The kind of certificate to order, such as `shortlived`.
+    pub profile: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -116,6 +118,7 @@ impl Default for Resolver {
             challenge: Challenge::TlsAlpn,
             key_type: KeyType::Ec256,
             preferred_chain: None,
+            profile: None,
         }
     }
 }
@@ -159,6 +162,7 @@ pub(crate) fn resolver(options: &mut Options, files: &Files) -> Result<Resolver>
         challenge: dns.map(|dns| Challenge::Dns(Box::new(dns))).or(alpn).or(http).unwrap_or(Challenge::TlsAlpn),
         key_type: options.choice("keytype", &KEY_TYPES)?.unwrap_or(KeyType::Ec256),
         preferred_chain: options.text("preferredchain"),
+        profile: options.text("profile"),
     })
 }
 

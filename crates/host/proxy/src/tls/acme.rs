@@ -76,7 +76,7 @@ pub async fn order<'a>(
     let http = Http::new(&resolver.roots)?;
     let builder = Account::builder_with_http(Box::new(http.clone()));
     let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
-    let mut order = place(&account, name, replaced).await?;
+    let mut order = place(&account, name, resolver.profile.as_deref(), replaced).await?;
     let mut record = None;
     let proved = prove(&mut order, &resolver.challenge, name, publish, &mut record).await;
     if let Some(record) = record
@@ -101,16 +101,17 @@ pub async fn order<'a>(
 }
 
 /// Places an order. One that names the certificate that it replaces is exempt from rate limits.
-async fn place(account: &Account, name: &str, replaced: Option<&str>) -> Result<Order, Error> {
+async fn place(account: &Account, name: &str, profile: Option<&str>, replaced: Option<&str>) -> Result<Order, Error> {
     let identifiers = [name.parse().map_or_else(|_| Identifier::Dns(name.to_owned()), Identifier::Ip)];
+    let wanted = || profile.into_iter().fold(NewOrder::new(&identifiers), NewOrder::profile);
     if let Some(id) = replaced.and_then(renewal::identifier) {
-        match account.new_order(&NewOrder::new(&identifiers).replaces(id)).await.map_err(Error::from) {
+        match account.new_order(&wanted().replaces(id)).await.map_err(Error::from) {
             // The server has no ARI, or the certificate is another account's, or it was replaced already.
             Err(Error::Acme(error)) => tracing::debug!(name, %error, "ordering without naming the old certificate"),
             placed => return placed,
         }
     }
-    Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
+    Ok(account.new_order(&wanted()).await?)
 }
 
 /// Blocks, for RSA up to many seconds.

@@ -25,7 +25,12 @@ pub(super) struct DnsRecord<'a> {
 
 impl<'a> DnsRecord<'a> {
     pub(super) async fn locate(challenge: &'a DnsChallenge, lookup: Lookup, host: &str, value: String) -> Self {
-        let name = lookup.follow_cnames(format!("_acme-challenge.{}.", host.trim_start_matches("*."))).await;
+        let host = host.trim_start_matches("*.");
+        let plain = format!("_acme-challenge.{host}.");
+        let target = lookup.follow_cnames(plain.clone()).await;
+        // A wildcard answers for any name, and delegates nothing. A record of the plain name goes before it.
+        let is_wildcard = target != plain && lookup.follow_cnames(format!("_no-challenge.{host}.")).await == target;
+        let name = if is_wildcard { plain } else { target };
         Self { challenge, lookup, name, value }
     }
 
