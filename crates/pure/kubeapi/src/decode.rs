@@ -60,13 +60,16 @@ fn json(bytes: &[u8]) -> Result<Value, String> {
 }
 
 fn yaml(bytes: &[u8]) -> Result<Value, String> {
+    /// Values that aliases may add to a body, which has at most one for each byte without them.
+    const ALIASED_VALUES: usize = 10_000;
+    let max_nodes = (bytes.len() + ALIASED_VALUES).min(serde_saphyr::Budget::default().max_nodes);
     let options = serde_saphyr::options! {
         // File modes are written as 0644.
         legacy_octal_numbers: true,
         // The lines around a fault may hold a secret.
         with_snippet: false,
         // Aliases must not make it larger than a body may be.
-        budget: serde_saphyr::budget! { max_total_scalar_bytes: MAX_BYTES },
+        budget: serde_saphyr::budget! { max_total_scalar_bytes: MAX_BYTES, max_nodes: max_nodes },
     };
     serde_saphyr::from_slice_with_options(bytes, options).map_err(|error| error.to_string())
 }

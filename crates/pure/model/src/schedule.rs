@@ -84,6 +84,17 @@ impl Schedule {
     }
 }
 
+/// Rewrites a CronJob's schedule for cron's rules. To Kubernetes, a day field such as `*/2` is an ordinary range.
+pub fn of_cron_job(text: &str) -> String {
+    let mut fields = Vec::from_iter(text.split_whitespace().map(str::to_owned));
+    let [.., of_month, _, of_week] = &mut fields[..] else { return text.to_owned() };
+    if [&of_month, &of_week].iter().any(|field| ["*", "?", "*/1"].contains(&field.as_str())) {
+        return text.to_owned();
+    }
+    (*of_month, *of_week) = (of_month.replace("*/", "1-31/"), of_week.replace("*/", "0-6/"));
+    fields.join(" ")
+}
+
 /// The zone data is part of the program, so that all managers agree whatever their hosts have installed.
 fn split_zone(text: &str) -> Result<(TimeZone, &str), Invalid> {
     let Some(rest) = text.strip_prefix("CRON_TZ=").or(text.strip_prefix("TZ=")) else {
@@ -127,8 +138,10 @@ fn rule(text: &str) -> Result<Rule, Invalid> {
             None => invalid("@every needs whole seconds from 1s to 8784h, such as `@every 6h`"),
         };
     }
+    // In cron, a day must match both of its fields if one begins with `*`, and else either.
+    let needs_both = text.split_whitespace().rev().step_by(2).take(2).any(|field| field.starts_with('*'));
     // When daylight saving begins or ends, a fixed time is due once: right after the gap, or at the first of two.
-    let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
+    let parser = CronParser::builder().dom_and_dow(needs_both).fixed_time_rule(FixedTimeRule::NoWildcard);
     match parser.year(Year::Disallowed).sloppy_ranges(true).build().parse(text) {
         Ok(cron) => Ok(Rule::Cron(Box::new(cron), zone)),
         Err(_) => invalid("must be a schedule such as `30 2 * * *` (02:30 UTC), `@daily` or `@every 6h`"),
@@ -246,5 +259,17 @@ mod tests {
         {
             assert!(text.parse::<Schedule>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_day_field_that_begins_with_a_star_narrows_the_other() {
+        let days = |text: &str| {
+            Vec::from_iter(
+                text.parse::<Schedule>().unwrap().upcoming(Timestamp::ZERO).iter().map(|time| time[..14].to_owned()),
+            )
+        };
+        assert_eq!(days("0 0 1-7 * */7"), ["Sun 1970-01-04", "Sun 1970-02-01", "Sun 1970-03-01"]);
+        assert_eq!(days(&of_cron_job("0 0 */1 * 1")), ["Mon 1970-01-05", "Mon 1970-01-12", "Mon 1970-01-19"]);
+        assert_eq!(days(&of_cron_job("0 0 */10 * 1")), ["Mon 1970-01-05", "Sun 1970-01-11", "Mon 1970-01-12"]);
     }
 }

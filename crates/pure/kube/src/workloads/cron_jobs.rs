@@ -110,7 +110,7 @@ fn schedule_labels(write: &Write<'_>, spec: &Value) -> Result<Labels, Status> {
         Ok(_) => Ok(text),
         Err(invalid) => Err(write.invalid(field, invalid.0)),
     };
-    let mut schedule = checked("spec.schedule", spec["schedule"].text().to_owned())?;
+    let mut schedule = checked("spec.schedule", skep_model::schedule::of_cron_job(spec["schedule"].text()))?;
     if let Some(zone) = spec["timeZone"].as_str() {
         schedule = checked("spec.timeZone", format!("CRON_TZ={zone} {schedule}"))?;
     }
