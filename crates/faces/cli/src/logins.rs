@@ -7,8 +7,10 @@ use std::process::{Command, Stdio};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE;
 use serde_json::{Value, json};
+use skep_api::stack::GitRequest;
 use skep_model::reference::Reference;
 
+use crate::api::{Api, decode, escaped};
 use crate::context::{docker_directory, read_json};
 use crate::output::{Line, to_stderr};
 
@@ -32,9 +34,27 @@ pub(crate) fn named_in(text: &str) -> String {
     header(&|domain| domain == HUB || text.contains(domain))
 }
 
-/// Returns the header with all logins, for files that only the daemon reads.
-pub(crate) fn all() -> String {
-    header(&|_| true)
+/// Returns the header with the logins that a repository needs. The daemon reads its files, and learns only the names
+/// of the other registries.
+pub(crate) async fn for_repository(api: &Api, stack_path: &str, request: &GitRequest) -> anyhow::Result<String> {
+    let config: Value = read_json(&docker_directory().join("config.json")).unwrap_or_default();
+    let query = Vec::from_iter(addresses(&config).map(|address| format!("registry={}", escaped(domain_of(address)))));
+    if query.is_empty() {
+        return Ok(String::new());
+    }
+    let needed: Vec<String> = match api.post(&format!("{stack_path}/git/registries?{}", query.join("&")), request).await
+    {
+        Err(error) if matches!(error.downcast_ref(), Some(skep_client::Error::UnknownRequest(_))) => {
+            to_stderr(&Line::warning("the manager is too old to say which logins it needs, so it gets all"));
+            return Ok(header(&|_| true));
+        }
+        answer => decode(&answer?)?,
+    };
+    Ok(header(&|domain| needed.iter().any(|registry| registry == domain)))
+}
+
+fn addresses(config: &Value) -> impl Iterator<Item = &String> {
+    ["auths", "credHelpers"].into_iter().filter_map(|key| config[key].as_object()).flat_map(|entries| entries.keys())
 }
 
 fn domain_of(address: &str) -> &str {
@@ -50,9 +70,8 @@ fn select(
     is_wanted: &dyn Fn(&str) -> bool,
     ask: &dyn Fn(&str, &str) -> Option<Value>,
 ) -> BTreeMap<String, Value> {
-    let addresses = ["auths", "credHelpers"].into_iter().filter_map(|key| config[key].as_object()).flatten();
     let mut logins = BTreeMap::new();
-    for (address, _) in addresses {
+    for address in addresses(config) {
         let domain = domain_of(address);
         if logins.contains_key(domain) || !is_wanted(domain) {
             continue;

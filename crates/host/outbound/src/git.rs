@@ -24,6 +24,12 @@ pub fn git_environment(authorities: &Path) -> io::Result<Vec<(&'static str, Stri
     Ok(variables)
 }
 
+/// Whether git may leave the resolution of a name to a proxy.
+pub fn git_has_proxy() -> bool {
+    let proxies = proxies();
+    !proxies.http.is_empty() || !proxies.https.is_empty()
+}
+
 /// Whether git's error output says that the server was busy, slow or away. git passes on the texts of curl and ssh.
 pub fn git_may_succeed_later(errors: &str) -> bool {
     const SIGNS: [&str; 12] = [

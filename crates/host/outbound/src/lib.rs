@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use reqwest::{ClientBuilder, Proxy, Url};
 
-pub use self::git::{git_environment, git_may_succeed_later};
+pub use self::git::{git_environment, git_has_proxy, git_may_succeed_later};
 pub use self::proxies::Proxies;
 pub use self::settings::{environment, set_proxies, set_trusted_ca, trusted_ca};
 

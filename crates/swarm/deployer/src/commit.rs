@@ -108,6 +108,13 @@ impl Commit {
         read.map(|()| bytes).map_err(|error| FileError::Other(error.to_string()))
     }
 
+    /// Whether the file only stands for one in Git LFS.
+    pub(crate) fn is_lfs_pointer(&self, object: &Object) -> bool {
+        const POINTER_BYTES: std::ops::Range<u64> = 120..400;
+        let is_pointer = |content: Vec<u8>| content.starts_with(b"version https://git-lfs.github.com/spec/");
+        POINTER_BYTES.contains(&object.size) && self.content(object, POINTER_BYTES.end).is_ok_and(is_pointer)
+    }
+
     pub(crate) fn link_target(&self, link: &Object) -> Result<String, FileError> {
         Ok(String::from_utf8_lossy(&self.content(link, MAX_LINK_BYTES)?).into_owned())
     }
@@ -149,11 +156,14 @@ fn parse(listing: &str) -> Result<BTreeMap<String, Object>, String> {
     Ok(objects)
 }
 
+pub(crate) const LFS_POINTER: &str =
+    "it is in Git LFS, whose files are not fetched: commit the file itself, or deploy from a clone";
 pub(crate) const SUBMODULE: &str = "it is a git submodule, and those are not fetched";
 
 impl Files for Commit {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, FileError> {
         match follow_links(self, path)? {
+            (real, _) if self.is_lfs_pointer(self.object(&real)?) => Err(FileError::Other(LFS_POINTER.to_owned())),
             (real, Entry { kind: Kind::File, .. }) => self.content(self.object(&real)?, limit),
             _ => Err(FileError::Other("is a directory".to_owned())),
         }
@@ -237,5 +247,13 @@ pub(crate) mod tests {
         for listing in [file("../a", 1), file("a", 1).repeat(2), file("a", MAX_BYTES + 1)] {
             assert!(parse(&listing).is_err(), "{listing}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_pointer_of_git_lfs_is_not_taken_for_its_file() {
+        let repository =
+            repository("printf 'version https://git-lfs.github.com/spec/v1\noid sha256:%064d\nsize 9\n' 0 >logo");
+        let commit = fetch(repository.path(), "").await.unwrap();
+        assert_eq!(commit.read("/repository/logo", 999), Err(FileError::Other(LFS_POINTER.into())));
     }
 }

@@ -9,7 +9,7 @@ use skep_compose::{FileError, Files, follow_links};
 use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
-use crate::commit::{Commit, ObjectKind, SUBMODULE};
+use crate::commit::{Commit, LFS_POINTER, ObjectKind, SUBMODULE};
 
 /// Size limit of a Dockerfile or an ignore file, as the builder has it.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
@@ -53,6 +53,11 @@ impl Part {
             commit.below(&path).find(|(name, object)| object.kind == ObjectKind::Submodule && !ignored.covers(name));
         if let Some((name, _)) = submodule {
             return Err(format!("the context has {name}; {SUBMODULE}"));
+        }
+        if let Some((name, _)) =
+            commit.below(&path).find(|(name, object)| !ignored.covers(name) && commit.is_lfs_pointer(object))
+        {
+            return Err(format!("the context has {name}, unless .dockerignore names it; {LFS_POINTER}"));
         }
         Ok(Self::Folder { path, ignored })
     }

@@ -9,6 +9,7 @@ use skep_access::{Caller, Deployment};
 use skep_builder::Builder;
 use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::Labels;
+use skep_model::reference::Reference;
 use skep_model::stack::Origin;
 use skep_model::stack::git::{DeployOptions, GitWish};
 use skep_model::volume::{HostVolumes, Volume};
@@ -178,6 +179,43 @@ impl Deployer {
         let remote = self.remote(author, stack, wish).await?;
         let head = remote.head().await?;
         Ok(self.prepare_commit(host, author, stack, wish, (remote, &head), purpose).await?)
+    }
+
+    /// Returns those of these registries that the images or builds of a branch's present commit name.
+    #[boxed]
+    pub async fn used_registries(
+        &self,
+        author: &Author,
+        stack: &str,
+        wish: &GitWish,
+        mut registries: Vec<String>,
+    ) -> Result<Vec<String>, NodeError> {
+        self.node.view()?;
+        let remote = self.remote(author, stack, wish).await?;
+        let head = remote.head().await?;
+        let _turn = self.turn(stack).await;
+        let _permit = self.fetches.acquire().await;
+        let (commit, stack, wish) = (Commit::fetch(remote, &head).await?, stack.to_owned(), wish.clone());
+        blocking(move || {
+            let (_, translation) = collect(&commit, stack, &wish).map_err(refused)?;
+            let images = translation.wish.services.values().flat_map(|service| service.spec.task.named_images());
+            let pulled = BTreeSet::from_iter(images.filter_map(|image| Some(image.parse::<Reference>().ok()?.domain)));
+            let is_base = |registry: &str, build: &skep_translate::Build| {
+                let file = crate::context::first_text(&commit, std::slice::from_ref(&build.dockerfile))
+                    .ok()
+                    .flatten()
+                    .unwrap_or_default();
+                let mut texts = build.args.values().chain([&build.dockerfile_inline]);
+                registry == "docker.io"
+                    || String::from_utf8_lossy(&file).contains(registry)
+                    || texts.any(|text| text.contains(registry))
+            };
+            registries.retain(|registry| {
+                pulled.contains(registry) || translation.builds.iter().any(|build| is_base(registry, build))
+            });
+            Ok(registries)
+        })
+        .await
     }
 
     /// Checks that the author may read the repository, and prepares the use of git.

@@ -117,14 +117,7 @@ impl Remote {
     /// Makes a private folder in `parent`.
     pub(crate) async fn open(parent: &Path, role: &Role, wish: &GitWish) -> Result<Self, NodeError> {
         let (transport, host) = wish.address.server().map_err(|invalid| NodeError::BadRequest(invalid.0))?;
-        if *role != Role::Admin {
-            // A name that does not resolve here may resolve at the proxy. Otherwise git reports it.
-            let mut addresses = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
-            if addresses.any(|address| !may_connect(role, address.ip())) {
-                let text = format!("{host} is a loopback or link-local address, which needs the role admin");
-                return Err(NodeError::Forbidden(text));
-            }
-        }
+        let addresses = checked_addresses(role, transport, host).await?;
         let folder = tempfile::tempdir_in(parent).map_err(NodeError::file("create a folder in", parent))?;
         let credentials = String::from_utf8_lossy(&wish.credentials.0).replace('\r', "").trim().to_owned();
         let mut private = Vec::new();
@@ -133,6 +126,14 @@ impl Remote {
             // The pack stays one file, whose size is quick to measure.
             ("fetch.unpackLimit", "1".to_owned()),
         ];
+        // git would resolve the name again, perhaps to another address.
+        if !addresses.is_empty() && transport != Transport::Ssh && !host.contains(':') {
+            let authority = wish.address.url.split('/').nth(2).unwrap_or_default();
+            let ports = authority.rsplit_once(':').map_or(vec!["80", "443"], |(_, port)| vec![port]);
+            settings.extend(
+                ports.iter().map(|port| ("http.curloptResolve", format!("{host}:{port}:{}", addresses.join(",")))),
+            );
+        }
         // A redirect would get round the check of the address, or take the credentials to another server.
         if *role != Role::Admin || !credentials.is_empty() {
             settings.push(("http.followRedirects", "false".to_owned()));
@@ -253,6 +254,33 @@ impl Remote {
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
         Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing })
     }
+}
+
+/// Returns the addresses of a server to which an operator may connect. There are none for an admin, who may use any,
+/// and for a name that only the daemon's proxy resolves.
+async fn checked_addresses(role: &Role, transport: Transport, host: &str) -> Result<Vec<String>, NodeError> {
+    if *role == Role::Admin {
+        return Ok(Vec::new());
+    }
+    // git takes these names for loopback without asking the resolver.
+    let is_local = host.to_lowercase().trim_end_matches('.').rsplit('.').next() == Some("localhost");
+    let addresses =
+        Vec::from_iter(tokio::net::lookup_host((host, 0)).await.into_iter().flatten().map(|address| address.ip()));
+    if is_local || addresses.iter().any(|address| !may_connect(role, *address)) {
+        return Err(NodeError::Forbidden(format!(
+            "{host} is a loopback or link-local address, which needs the role admin"
+        )));
+    }
+
+    if addresses.is_empty() && (transport == Transport::Ssh || !skep_outbound::git_has_proxy()) {
+        return Err(NodeError::BadRequest(format!(
+            "the manager cannot resolve {host}: check the repository's address"
+        )));
+    }
+    Ok(addresses
+        .iter()
+        .map(|address| if address.is_ipv6() { format!("[{address}]") } else { address.to_string() })
+        .collect())
 }
 
 fn is_hash(text: &str) -> bool {
@@ -384,5 +412,13 @@ pub(crate) mod tests {
         let error = NodeError::from(head.map(drop).err().unwrap()).to_string();
         assert!(error.contains("403") && !error.contains("hunter2"), "{error}");
         assert_eq!(reason("fatal: remote error: hunter2", &remote.private), "remote error: (hidden)");
+    }
+
+    #[tokio::test]
+    async fn no_name_of_the_loopback_is_open_to_an_operator() {
+        for host in ["127.1", "localhost", "git.LocalHost."] {
+            let checked = checked_addresses(&"operator:shop".parse().unwrap(), Transport::Ssh, host).await;
+            assert!(matches!(checked, Err(NodeError::Forbidden(_))), "{host}");
+        }
     }
 }

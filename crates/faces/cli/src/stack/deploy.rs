@@ -139,14 +139,19 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.replace_files.iter().map(|path| ("replace-files", path.clone())));
     parameters.extend(input.leave.parameters());
     if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
+        let request = git_request(url, input, follow)?;
         return Ok(Change {
             replaces_data: false,
             asks: false,
             stack: stack.clone(),
             routes: ["git/plan", "git"],
             parameters,
-            logins: if input.with_registry_auth { logins::all() } else { String::new() },
-            body: serde_json::to_vec(&git_request(url, input, follow)?)?.into(),
+            logins: if input.with_registry_auth {
+                logins::for_repository(api, &path(stack), &request).await?
+            } else {
+                String::new()
+            },
+            body: serde_json::to_vec(&request)?.into(),
             local_data: Vec::new(),
         });
     }

@@ -42,6 +42,15 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<GitRequest>()
                 .returns::<DeployReply>(),
         ),
+        post("/skep/stacks/{name}/git/registries", Need::Stack, used_registries)
+            .only_reads()
+            .body(MAX_REQUEST_BYTES)
+            .manual(
+                doc("Returns the registries whose logins a deploy from git needs.")
+                    .query("registry", "A registry for which the caller has a login. It may be repeated.")
+                    .takes::<GitRequest>()
+                    .returns::<Vec<String>>(),
+            ),
         delete("/skep/stacks/{name}/git", Need::Stack, unfollow)
             .manual(doc("Makes a stack stop following its branch. Its services stay.").status(204)),
         post("/skep/stacks/{name}/git/check", Need::Stack, look_now)
@@ -131,6 +140,24 @@ async fn deploy(
         ApiError::new(error.status, text)
     })?;
     Ok(Json(reply))
+}
+
+async fn used_registries(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+    OwnJson(request): OwnJson<GitRequest>,
+) -> Result<Json<Vec<String>>> {
+    let Asked { wish, .. } = asked(&door, request, &query, &headers)?;
+    let known = query.all("registry").iter().map(ToString::to_string).collect();
+    state
+        .deployer()
+        .used_registries(&door.author(), &name, &wish, known)
+        .await
+        .map(Json)
+        .map_err(|error| door.error(error))
 }
 
 async fn unfollow(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
