@@ -1,5 +1,6 @@
 //! Images that hold one archive of shipped files, so that large files travel between nodes as layers do (ADR 0033).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Cursor, Read as _};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::boxed;
 
 /// Name of the only file of such an image.
 const FILE: &str = "archive";
+const COMMENT: &str = "files of a stack, shipped by skep";
 
 impl ImageStore {
     /// Makes an image without a name that holds the archive. Its id depends on nothing but the archive.
@@ -40,6 +42,29 @@ impl ImageStore {
         let tar = tar().map_err(ImageError::io("pack", FILE))?;
         let _layer = try_blocking(move || store.inner.layers.register_new(tar, |ids| store.lease(ids))).await?;
         self.add_image(raw, Kept { obtained: Some(now()), ..Kept::default() }, Vec::new()).await
+    }
+
+    /// Whether this is such an image. Users neither see nor run one.
+    pub fn is_archive(&self, id: &ImageId) -> bool {
+        self.state().image(id).is_some_and(|image| image.file.comment == COMMENT)
+    }
+
+    /// Returns the layers that only shipped files and the builds of stacks have. A registry must send such a layer, because
+    /// an operator's registry could claim it by its id.
+    pub(super) fn private_layers(&self) -> BTreeSet<DiffId> {
+        let state = self.state();
+        let (mut private, mut pulled) = (BTreeSet::new(), BTreeSet::new());
+        for image in state.images() {
+            let layers = image.file.rootfs.diff_ids.iter().cloned();
+            if state.names_of(&image.id).any(|name| name.digest.iter().any(|digest| digest != image.id.as_str())) {
+                pulled.extend(layers);
+            } else if state.names_of(&image.id).next().is_none()
+                || state.names_of(&image.id).any(|name| name.domain == "skep.internal")
+            {
+                private.extend(layers);
+            }
+        }
+        &private - &pulled
     }
 
     /// Reads the archive of such an image, up to `limit` bytes. Blocks.
@@ -75,7 +100,7 @@ fn config(diff_id: DiffId) -> Result<Vec<u8>> {
     let file = ImageFile {
         os: "linux".to_owned(),
         created: "1970-01-01T00:00:00Z".to_owned(),
-        comment: "files of a stack, shipped by skep".to_owned(),
+        comment: COMMENT.to_owned(),
         rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![diff_id] },
         ..ImageFile::default()
     };

@@ -11,9 +11,9 @@ use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
-    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects,
-    protections, proxy, quotas, rehearsals, resources, restores, rollbacks, services, sessions, settings, stacks,
-    standbys, swarm, templates, undo, volumes, workload_owner,
+    accounts, automation, backup_target, backups, blobs, cancel, foreign_images, git, join_tokens, networks, nodes,
+    objects, protections, proxy, quotas, rehearsals, resources, restores, rollbacks, services, sessions, settings,
+    stacks, standbys, swarm, templates, undo, volumes, workload_owner,
 };
 use crate::request::Request;
 
@@ -32,6 +32,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
     check_role(request, intent)?;
     let admitted = by_kind(request, intent)?;
     former_names::enforce(view, &admitted)?;
+    foreign_images::enforce(request, &admitted)?;
     quotas::enforce(request, automation::needing_its_format(view, admitted))
 }
 

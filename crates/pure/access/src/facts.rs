@@ -33,6 +33,7 @@ pub struct Facts {
     pub images: BTreeMap<ImageQuery, Result<FoundImage, MissingImage>>,
     /// Meanings of a service's images, by [`NameQuery::image`].
     pub meanings: BTreeMap<String, Meaning>,
+    pub images_on_nodes: BTreeMap<String, ImageOnNodes>,
     /// By the volume's name and the question. `None` if the home did not answer.
     pub surveys: BTreeMap<(String, SurveyQuery), Option<Survey>>,
     pub proxy_ports: Option<BTreeSet<u16>>,
@@ -62,6 +63,8 @@ pub enum Errand {
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
     /// Finds out what the images of a service stand for now: [`Facts::meanings`].
     FindMeanings(Vec<NameQuery>),
+    /// Asks the nodes which of their own images these names lead to: [`Facts::images_on_nodes`].
+    FindImagesOnNodes(Vec<String>),
     /// Parses a PEM text: [`Facts::certificates`].
     CheckCertificate(SecretBytes),
     /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
@@ -168,4 +171,13 @@ pub struct SwarmKeys {
 pub struct NewJoinToken {
     pub text: String,
     pub secret_digest: String,
+}
+
+/// The nodes' answers about an image's name. They leave out what came from a registry under that name.
+#[derive(Clone, Debug, Default)]
+pub struct ImageOnNodes {
+    /// The images that have the name, without its digest.
+    pub ids_of_name: BTreeSet<String>,
+    /// True if its digest is the id of some image.
+    pub is_id: bool,
 }

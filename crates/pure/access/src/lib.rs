@@ -48,8 +48,8 @@ pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
 pub use facts::{
-    Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, Meaning, MissingImage, NameQuery, NewJoinToken,
-    SwarmKeys, TargetContent,
+    Errand, Facts, FoundImage, ImageLookup, ImageOnNodes, ImageQuery, Listing, Meaning, MissingImage, NameQuery,
+    NewJoinToken, SwarmKeys, TargetContent,
 };
 pub use homeless::{HomelessData, data_without_home};
 pub use images::ImageRights;

@@ -62,6 +62,8 @@ pub(crate) enum Privilege<'a> {
         options: &'a Labels,
     },
     Alias(&'a str),
+    /// `docker exec` would take this container for another.
+    ContainerName(&'a str),
     /// `count` tells apart the ports that the allocator numbers, which are all 0.
     Port {
         published: u16,
@@ -133,6 +135,7 @@ impl fmt::Display for Privilege<'_> {
             Self::Container { setting, .. } => setting.fmt(f),
             Self::Network { name, .. } => write!(f, "the network {name}"),
             Self::NetworkOptions { name, .. } => write!(f, "these driver options on the network {name}"),
+            Self::ContainerName(name) => write!(f, "the container_name {name}"),
             Self::Alias(alias) => write!(f, "the alias {alias}"),
             Self::Port { published, .. } => write!(f, "the published port {published}"),
             Self::Routes(_) => f.write_str("these routes"),
@@ -203,6 +206,7 @@ impl<'a> Boundary<'a> {
         found.extend(self.setup_privileges(spec).into_iter().map(placed));
         found.extend(self.network_privileges(spec));
         found.extend(port_privileges(spec));
+        found.extend(container_names(spec).filter(|name| self.may_mean_another(name)).map(Privilege::ContainerName));
         found.extend(wider_folders(spec).map(Privilege::Folder));
         found.extend(scheduling.into_iter().flat_map(|rules| self.scheduling_privileges(rules)));
         let routes = BTreeSet::from_iter(selection::route_definitions(spec));
@@ -330,6 +334,17 @@ impl<'a> Boundary<'a> {
         foreign.map(|(_, host)| host.clone()).collect()
     }
 
+    /// Whether a container's name can be that of a task, the beginning of an id, or a name of another stack.
+    fn may_mean_another(self, name: &str) -> bool {
+        /// People type at least this many digits of an id. `db` is a name.
+        const TYPED_DIGITS: usize = 3;
+        let mut others = self.view.services().map(|service| &service.spec).filter(|spec| !self.contains(&spec.labels));
+        name.contains('.')
+            || (name.len() >= TYPED_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            || name.parse().is_ok_and(|id| self.view.task(&id).is_some())
+            || others.any(|other| other.name == name || container_names(other).any(|theirs| theirs == name))
+    }
+
     /// Whether an object with these labels belongs to one of the stacks.
     fn contains(self, labels: &Labels) -> bool {
         labels.get(STACK_LABEL).is_some_and(|stack| self.stacks.contains(stack))
@@ -356,6 +371,11 @@ impl<'a> Boundary<'a> {
         let owners = OWNER_LABELS.into_iter().filter_map(|key| labels.get_key_value(key));
         owners.filter(move |(_, owner)| !self.stacks.contains(*owner))
     }
+}
+
+fn container_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let names = spec.task.containers().filter_map(|container| Some(container.extras.as_ref()?.container_name.as_str()));
+    names.filter(|name| !name.is_empty())
 }
 
 pub(crate) fn constraints(spec: &ServiceSpec) -> BTreeSet<&String> {

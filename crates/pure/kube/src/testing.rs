@@ -93,6 +93,9 @@ impl Cluster {
         let mut facts = Facts { now: self.now, id: self.ids.next_id(), ..Facts::default() };
         let batch = loop {
             match admit(self.view(), caller, intent, &facts) {
+                Err(Denied::Lacks(skep_access::Errand::FindImagesOnNodes(images))) => {
+                    facts.images_on_nodes.extend(images.into_iter().map(|image| (image, Default::default())));
+                }
                 Err(Denied::Lacks(skep_access::Errand::FindMeanings(queries))) => {
                     facts
                         .meanings

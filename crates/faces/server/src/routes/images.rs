@@ -47,7 +47,8 @@ async fn list(
     if !query.text("filter").is_empty() {
         filters.entry("reference".into()).or_default().push(query.text("filter").to_owned());
     }
-    let images = state.images().list(&filters, query.flag("all"))?;
+    let mut images = state.images().list(&filters, query.flag("all"))?;
+    images.retain(|image| !state.images().is_archive(&image.id));
     Ok(Json(if version.minor >= 51 || query.flag("shared-size") {
         with_usage(&state, &images, version)
     } else {

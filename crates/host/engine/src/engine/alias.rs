@@ -13,6 +13,10 @@ pub(super) fn find<'a>(
     containers: impl Iterator<Item = &'a Arc<Container>>,
     alias: &str,
 ) -> Result<Option<&'a Arc<Container>>> {
+    // The managers resolve the name of a slot, such as `bank_db.1`. No alias may take it.
+    if alias.split('.').nth(1).is_some_and(|slot| slot.parse::<u64>().is_ok()) && alias.contains('_') {
+        return Ok(None);
+    }
     let records = containers.map(|container| (container, container.record()));
     let named: Vec<_> =
         records.filter(|(_, record)| record.task.as_ref().is_some_and(|task| task.alias == alias)).collect();

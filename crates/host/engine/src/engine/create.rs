@@ -36,6 +36,9 @@ impl Engine {
             }
         }
         let image_id = self.inner.images.resolve(&config.image).map_err(|e| no_such_image(e, &config.image))?;
+        if self.inner.images.is_archive(&image_id) {
+            return Err(EngineError::NoSuchImage(config.image.clone()));
+        }
         let image = self.inner.images.image_config(&image_id.to_string())?;
         let warning = check_platform(&config.image, &image, &platform)?;
         merge(&mut config, &image.config);

@@ -137,6 +137,9 @@ impl Resolver<'_> {
                 let subpath = point.image_options.clone().unwrap_or_default().subpath;
                 let image =
                     self.engine.inner.images.resolve(&point.source).map_err(|error| invalid(&error.to_string()))?;
+                if self.engine.inner.images.is_archive(&image) {
+                    return Err(invalid("the files of a stack are no image"));
+                }
                 Ok(MountRecord {
                     kind: "image".to_owned(),
                     name: point.source.clone(),

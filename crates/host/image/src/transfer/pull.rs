@@ -86,7 +86,10 @@ impl ImageStore {
             None => None,
         };
         let (turn, failure) = attempt.map_or((None, None), |attempt| (Some(attempt.turn), attempt.failure));
-        if let Some(image) = self.offered(&digest).filter(|_| turn.is_some()) {
+        // Only a user names an image by its id. A registry that does has not shown that it has the image.
+        if let Some(image) =
+            self.offered(&digest).filter(|image| turn.is_some() && (reference.digest.is_some() || image.id != digest))
+        {
             progress.send(heading).await;
             return Ok((digest, image.id));
         }
@@ -96,7 +99,9 @@ impl ImageStore {
         // If the registry lacks an image that another host has, its answer would hide why the image is not here.
         let (session, top) = connect().await.map_err(|error| failure.unwrap_or(error))?;
         progress.send(heading).await;
-        let outcome = self.fetch(session, reference, top, wanted, &|_| true, progress).await;
+        let private = self.private_layers();
+        let outcome =
+            self.fetch(session, reference, top, wanted, &move |layer| !private.contains(layer), progress).await;
         if outcome.is_err() {
             self.collect_garbage().await?;
         }

@@ -10,6 +10,7 @@ pub(crate) mod cancel;
 mod changed_mounts;
 mod domains;
 mod followed_images;
+pub(crate) mod foreign_images;
 pub mod git;
 pub(crate) mod join_tokens;
 pub(crate) mod networks;

@@ -177,6 +177,9 @@ impl Swarm {
                     self.resolved.push(name);
                 }
             }
+            Errand::FindImagesOnNodes(images) => facts
+                .images_on_nodes
+                .extend(images.into_iter().map(|image| (image.clone(), no_escalation::on_nodes(&image)))),
             Errand::FindMeanings(queries) => {
                 for query in queries {
                     let meaning = self.meanings.get(&query.image).cloned().unwrap_or(crate::Meaning::Unknown);

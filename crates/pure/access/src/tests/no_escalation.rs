@@ -28,6 +28,55 @@ const SERVICES: [&str; 3] = ["shop_web", "shop_api", "shop_eu_web"];
 const VOLUMES: [&str; 2] = ["shop_certs", "shop_eu_db"];
 const CALLS_AUTH: (&str, &str) = ("traefik.http.services.auth.loadbalancer.server.url", "http://auth");
 
+const IMAGES: [&str; 11] = [
+    "BUILT",
+    "bbbb",
+    "box@BUILT",
+    "skep.internal/shop/x@BUILT",
+    "skep.internal/bank/db",
+    "second-tag",
+    "FILES",
+    "box@FILES",
+    "box@UNUSED",
+    "skep.internal/shop/x@UNUSED",
+    "box",
+];
+
+/// Puts in the ids of the images of the stack `bank`: the build that it runs, one that it does not, and its files.
+fn with_ids(image: &str) -> String {
+    let id = |digit: &str| format!("sha256:{}", digit.repeat(64));
+    image.replace("BUILT", &id("b")).replace("UNUSED", &id("c")).replace("FILES", &id("f"))
+}
+
+/// Returns the image of `bank` that a node takes for this name.
+fn banks_image(image: &str) -> Option<String> {
+    let by_id = ["BUILT", "UNUSED", "FILES"].map(with_ids).into_iter().find(|id| image.ends_with(id));
+    by_id.or(["bbbb", "skep.internal/bank/db", "second-tag"]
+        .contains(&image.trim_end_matches(":latest"))
+        .then(|| with_ids("BUILT")))
+}
+
+pub(super) fn on_nodes(image: &str) -> crate::ImageOnNodes {
+    let (name, id) = image.split_once('@').unwrap_or((image, ""));
+    // Other tests pin the operator's own builds.
+    let own =
+        (name.starts_with("skep.internal/") && !name.contains("/shop/x") && !id.is_empty()).then(|| id.to_owned());
+    crate::ImageOnNodes {
+        ids_of_name: banks_image(name).or(own).into_iter().collect(),
+        is_id: banks_image(id).is_some(),
+    }
+}
+
+fn bank(is_upgrading: bool) -> ServiceSpec {
+    web("bank", |spec| {
+        spec.name = "bank_db".into();
+        spec.task.container.image = with_ids("skep.internal/bank/db@BUILT");
+        if !is_upgrading {
+            spec.task.container.extras.get_or_insert_default().container_name = "ledger".into();
+        }
+    })
+}
+
 fn stack_of(service: &str) -> &str {
     service.rsplit_once('_').unwrap().0
 }
@@ -66,6 +115,9 @@ enum Edit {
     Keep(u8),
     /// A label of automation.
     Label(&'static str, &'static str),
+    /// The container's image, or one that it mounts. See [`with_ids`].
+    Image(&'static str, bool),
+    ContainerName(&'static str),
     DropMounts,
     DropOthers,
 }
@@ -116,6 +168,8 @@ fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
     let step = prop_oneof![
         16 => (deployed, ending).prop_map(|(edit, ending)| Step::Deploy(edit, ending)),
         4 => labels.prop_map(Step::Edit),
+        6 => (select(&IMAGES[..]), any::<bool>()).prop_map(|(image, is_mounted)| Step::Edit(Image(image, is_mounted))),
+        2 => select(vec!["bank_db.1", "bank_db", "ledger", "cache"]).prop_map(|name| Step::Edit(ContainerName(name))),
         3 => (1..4_u64).prop_map(Step::RollBackStack),
         4 => select(vec![Bind, Capability, RealTime, Port, Route, BankSecret, BankNetwork]).prop_map(Step::Edit),
         3 => select(vec![Privileged, Device("/dev/fuse"), Device("/dev/sda"), HostProcesses]).prop_map(Step::Edit),
@@ -186,6 +240,18 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
         }
         Edit::Keep(last) => _ = spec.labels.insert(KEEP_LABEL.into(), format!("last={last}")),
         Edit::Label(key, value) => _ = spec.labels.insert(key.into(), value.into()),
+        Edit::Image(image, false) => container.image = with_ids(image),
+        Edit::Image(image, true) => {
+            let mount = add_mount(spec, &with_ids(image));
+            *mount = Mount {
+                kind: MountKind::Image,
+                target: "/image".into(),
+                read_only: true,
+                volume: None,
+                ..mount.clone()
+            };
+        }
+        Edit::ContainerName(name) => container.extras.get_or_insert_default().container_name = name.into(),
         Edit::DropMounts => container.mounts.clear(),
         Edit::DropOthers => {
             let mounts = std::mem::take(&mut container.mounts);
@@ -237,6 +303,7 @@ struct World {
     swarm: Swarm,
     volumes: BTreeMap<String, Volume>,
     books: BTreeMap<&'static str, Books>,
+    lent_images: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl World {
@@ -383,7 +450,16 @@ impl World {
         reached.extend(steering.map(|(key, value)| format!("{key}={value}")));
         let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         reached.extend(ports.map(|port| format!("a port on {}", port.host_text())));
-        for mount in container.mounts.iter().filter(|mount| mount.source != "/") {
+        reached.extend(
+            ["bank_db.1", "bank_db", "ledger"].contains(&&*extras.container_name).then_some(extras.container_name),
+        );
+        // An admin lends an image to the whole stack.
+        for id in container.named_images().filter_map(banks_image) {
+            let lent = self.lent_images.entry(stack.to_owned()).or_default();
+            lent.extend(is_admin.then(|| id.clone()));
+            assert!(lent.contains(&id), "{} reads the image {id}", spec.name);
+        }
+        for mount in container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
             let name = &mount.source;
             let asked = mount.volume.clone().unwrap();
             let named_stack = asked.labels.get(STACK_LABEL);
@@ -448,7 +524,9 @@ proptest! {
         swarm.join("n1");
         swarm.join("n2");
         assert_eq!(swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).is_err(), is_upgrading);
-        let mut world = World { swarm, volumes: BTreeMap::new(), books: BTreeMap::new() };
+        swarm.deploy(ADMIN, bank(is_upgrading)).unwrap();
+        let (volumes, books, lent_images) = Default::default();
+        let mut world = World { swarm, volumes, books, lent_images };
         for (is_admin, name, step) in steps {
             let before = world.swarm.view().clone();
             let Some(is_admins_will) = world.step(is_admin, name, step) else { continue };

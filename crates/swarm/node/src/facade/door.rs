@@ -103,6 +103,7 @@ impl Node {
             is_plan: facts.is_plan,
             images: std::mem::take(&mut facts.images),
             meanings: std::mem::take(&mut facts.meanings),
+            images_on_nodes: std::mem::take(&mut facts.images_on_nodes),
             surveys: std::mem::take(&mut facts.surveys),
             ..Facts::default()
         };
@@ -148,6 +149,17 @@ impl Node {
                         None => Meaning::Unknown,
                     };
                     facts.meanings.insert(query.image, meaning);
+                }
+            }
+            Errand::FindImagesOnNodes(images) => {
+                for image in images {
+                    let found = match self.inner.sharing_if_any() {
+                        Some(sharing) => Box::pin(sharing.find_on_nodes(view, &image))
+                            .await
+                            .map_err(|error| NodeError::Unreachable(error.to_string()))?,
+                        None => skep_access::ImageOnNodes::default(),
+                    };
+                    facts.images_on_nodes.insert(image, found);
                 }
             }
             Errand::CheckCertificate(bundle) => {

@@ -1,11 +1,16 @@
 //! Looks the images of a deploy up: at their registries, or among the nodes.
 
+use std::collections::BTreeSet;
+
+use skep_access::ImageOnNodes;
 use skep_control::stacks::kept_images;
 use skep_image::{ImageError, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
+use skep_store::View;
 
 use super::Sharing;
 use super::names::{Registry, offers, require_all};
+use crate::member::Member;
 
 impl Sharing {
     /// Follows the rules of [`Self::resolve`], but also succeeds for an image that must stay unpinned.
@@ -25,6 +30,19 @@ impl Sharing {
             },
             found => found,
         }
+    }
+
+    pub(crate) async fn find_on_nodes(&self, view: &View, image: &str) -> Result<ImageOnNodes, ImageError> {
+        let (Some(member), Ok(name)) = (self.member(), image.parse::<Reference>()) else {
+            return Ok(ImageOnNodes::default());
+        };
+        let tag = Reference { digest: None, ..name.clone() };
+        let ids_of_name = ids_on_nodes(&member, view, &tag).await?;
+        let is_id = match &name.digest {
+            Some(digest) => ids_of_name.contains(digest) || ids_on_nodes(&member, view, &name).await?.contains(digest),
+            None => false,
+        };
+        Ok(ImageOnNodes { ids_of_name, is_id })
     }
 
     /// Asks no registry.
@@ -65,4 +83,10 @@ impl Sharing {
         };
         Ok(Some(LookedUp { digest: Some(id.to_owned()), volumes: image.volumes }))
     }
+}
+
+async fn ids_on_nodes(member: &Member, view: &View, name: &Reference) -> Result<BTreeSet<String>, ImageError> {
+    let offers = offers(member, view, name).await;
+    require_all(name, &offers)?;
+    Ok(offers.iter().filter_map(|offer| Some(offer.image.as_ref()?.id.to_string())).collect())
 }

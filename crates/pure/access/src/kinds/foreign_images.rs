@@ -1,0 +1,110 @@
+//! Keeps an operator from running or mounting the images and shipped files of other stacks.
+//!
+//! A node takes an image's id after any name, and every role can list ids. So a name proves nothing: the check is on
+//! the specs as they will be stored, and asks the nodes what each new name leads to.
+
+use std::collections::BTreeSet;
+
+use skep_model::STACK_LABEL;
+use skep_model::access::Role;
+use skep_model::images::{is_bare_id, pin_of};
+use skep_model::reference::Reference;
+use skep_model::resource::Kind;
+use skep_model::service::ServiceSpec;
+use skep_model::stack::Revision;
+use skep_store::{Change, View};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::facts::{Errand, ImageOnNodes};
+use crate::images::stack_of;
+use crate::request::Request;
+
+/// The images of the swarm's services and revisions, as one operator sees them.
+#[derive(Default)]
+struct Known<'a> {
+    /// The names that the operator's services have, and the ids of their stacks' own builds.
+    own: BTreeSet<&'a str>,
+    /// The ids of other stacks' builds and shipped files.
+    foreign: BTreeSet<&'a str>,
+}
+
+pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> {
+    let Role::Operator(stacks) = &request.caller.role else { return Ok(()) };
+    let specs = admitted.batch.changes.iter().flat_map(written_specs);
+    let mut images = BTreeSet::from_iter(specs.flat_map(|spec| spec.task.named_images()));
+    if images.is_empty() {
+        return Ok(());
+    }
+    let known = Known::of(request.view, stacks);
+    images.retain(|image| !known.own.contains(image) && !pin_of(image).is_some_and(|id| known.own.contains(id)));
+    let found = &request.facts.images_on_nodes;
+    let lacking = Vec::from_iter(images.iter().filter(|image| !found.contains_key(**image)).map(ToString::to_string));
+    if !lacking.is_empty() {
+        return Err(Denied::Lacks(Errand::FindImagesOnNodes(lacking)));
+    }
+    for image in images {
+        if let Some(reason) = known.objection(image, &found[image]) {
+            return Err(Denied::Forbidden(format!(
+                "an admin must first deploy the service with the image {image}, because {reason}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn written_specs(change: &Change) -> Vec<&ServiceSpec> {
+    match change {
+        Change::CreateService(service) => vec![&service.spec],
+        Change::SetServiceSpec { spec, .. } => vec![spec],
+        Change::Put(resource) => {
+            Revision::from_body(&resource.body).into_iter().flat_map(|(revision, ())| specs_of(revision)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn specs_of(revision: &Revision) -> impl Iterator<Item = &ServiceSpec> {
+    revision.content.services.values().map(|entry| &entry.spec)
+}
+
+/// Returns the stack that has built the image, if its name says so.
+fn builder(image: &str) -> Option<String> {
+    stack_of(&image.parse::<Reference>().ok()?).map(str::to_owned)
+}
+
+impl<'a> Known<'a> {
+    fn of(view: &'a View, stacks: &BTreeSet<String>) -> Self {
+        let mut known = Self::default();
+        let of_services =
+            view.services().flat_map(|service| std::iter::once(&service.spec).chain(service.previous_spec.as_deref()));
+        for spec in of_services.chain(view.all::<Revision>().flat_map(|revision| specs_of(revision.spec))) {
+            let is_own = spec.labels.get(STACK_LABEL).is_some_and(|stack| stacks.contains(stack));
+            known.own.extend(spec.task.named_images().filter(|_| is_own));
+            for image in spec.task.images() {
+                match builder(image) {
+                    Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image)),
+                    Some(_) => known.foreign.extend(pin_of(image)),
+                    None => known.foreign.extend((is_bare_id(image) && !is_own).then_some(image)),
+                }
+            }
+        }
+        known
+    }
+
+    fn objection(&self, image: &str, found: &ImageOnNodes) -> Option<&'static str> {
+        let pin = pin_of(image);
+        let has_name = pin.is_none_or(|id| found.ids_of_name.contains(id));
+        let mut ids = pin.into_iter().chain(found.ids_of_name.iter().map(String::as_str).filter(|_| pin.is_none()));
+        if image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            Some("that can be the id of any image: give its name with a tag")
+        } else if has_name && builder(image).is_some() {
+            // Another stack's name is a privilege, which an admin has given if the write gets here.
+            None
+        } else if ids.any(|id| self.foreign.contains(id)) {
+            Some("it belongs to another stack")
+        } else {
+            (!has_name && (found.is_id || builder(image).is_some())).then_some("that id does not have that name")
+        }
+    }
+}
