@@ -149,7 +149,13 @@ impl App {
         let mut request = audit::by(who.clone(), gate::admit(&self.state, &caller, route, request)).await?;
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(ticket.clone());
-        let redaction = route.redaction.filter(|_| is_limited && request.method() == Method::GET);
+        let mut redaction = route.redaction.filter(|_| is_limited && request.method() == Method::GET);
+        if redaction.is_some()
+            && route.forward == Forward::ToContainer
+            && gate::may_enter(&self.state, &caller, route, &mut request).await
+        {
+            redaction = None;
+        }
         let mut response = match request.headers().contains_key(header::UPGRADE) {
             true => self.relay(route, request, who, self.lapse(caller.clone(), ticket.clone())).await?,
             false => self.serve(route, request, who).await,

@@ -151,6 +151,12 @@ async fn check_container(
     remote::set_container(route, request, container_id)
 }
 
+/// Whether the caller is an operator who could open a shell in the container. The request then names exactly that one.
+pub(crate) async fn may_enter(state: &ServerState, caller: &Caller, route: &Route, request: &mut Request) -> bool {
+    let (Role::Operator(stacks), Ok(view)) = (&caller.role, state.node().view()) else { return false };
+    check_container(state, &Operator { stacks, view: &view }, route, request).await.is_ok()
+}
+
 fn check_exec(state: &ServerState, caller: &Caller, route: &Route, request: &mut Request) -> Result<()> {
     if remote::recall_exec(state.exec_owners(), &object(route, request)?).as_ref() != Some(caller) {
         return Err(ApiError::forbidden("the caller did not create it"));

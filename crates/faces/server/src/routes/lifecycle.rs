@@ -25,7 +25,7 @@ pub(crate) fn routes() -> Vec<Route> {
         post("/containers/{id}/unpause", Need::Admin, unpause),
         post("/containers/{id}/resize", Need::Admin, resize).forward(Forward::ToContainer),
         post("/containers/{id}/wait", Need::Admin, wait).forward(Forward::ToContainer),
-        get("/containers/{id}/top", Need::Read, top).forward(Forward::ToContainer),
+        get("/containers/{id}/top", Need::Read, top).forward(Forward::ToContainer).redact(without_arguments),
     ]
 }
 
@@ -70,6 +70,14 @@ async fn resize(State(state): State<ServerState>, Path(id): Path<String>, query:
     let (height, width) = query.size()?;
     state.engine().resize(&id, height, width).await?;
     Ok(StatusCode::OK)
+}
+
+/// Arguments often hold the values of secrets.
+fn without_arguments(top: &mut serde_json::Value) {
+    let lines = top["Processes"].as_array_mut().into_iter().flatten();
+    for command in lines.filter_map(|line| line.as_array_mut()?.last_mut()) {
+        *command = command.as_str().and_then(|words| words.split(' ').next()).into();
+    }
 }
 
 async fn top(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<TopResponse>> {

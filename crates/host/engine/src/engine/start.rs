@@ -192,7 +192,10 @@ impl Engine {
         match launched? {
             Ok(launched) => Ok(launched),
             Err(failure) => Err(EngineError::StartFailed {
-                message: format!("unable to start container process: {}", failure.message),
+                message: format!(
+                    "unable to start container process: {}",
+                    values::without_secrets(record, failure.message)
+                ),
                 exit_code: failure.exit_code,
             }),
         }

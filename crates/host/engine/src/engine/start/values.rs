@@ -65,6 +65,18 @@ impl Engine {
     }
 }
 
+/// Puts the command as it was written in the place of the one that could not be run. Every role reads the error, and
+/// `$(NAME)` may have put the value of a Secret there.
+pub(super) fn without_secrets(record: &ContainerRecord, error: String) -> String {
+    let may_have_secret = record.setup().is_some_and(|setup| setup.has_secret_variables) && record.path.contains("$(");
+    if !may_have_secret || !error.starts_with("exec") {
+        return error;
+    }
+    let reasons = ["executable file not found in $PATH", "no such file or directory", "permission denied"];
+    let reason = reasons.into_iter().find(|reason| error.contains(reason)).unwrap_or("it cannot be run");
+    format!("exec: {:?}: {reason}", record.path)
+}
+
 fn set_variables(env: &mut Vec<String>, variables: &BTreeMap<String, String>) {
     env.retain(|line| !line.split_once('=').is_some_and(|(name, _)| variables.contains_key(name)));
     env.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
