@@ -10,6 +10,7 @@
 //!
 //! Read first: [`Engine`], then [`supervisor`], then `spec`.
 
+pub mod apparmor;
 pub mod bench;
 pub mod config;
 pub mod container;
@@ -35,6 +36,7 @@ mod shipped;
 mod spec;
 mod sys;
 mod throttle;
+mod user_namespace;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;

@@ -82,17 +82,19 @@ pub struct Subtree {
     pub name: PathBuf,
     /// Directories below `top` that are packed without their content.
     pub emptied: &'static [&'static str],
+    /// The id that the files of root show, in a container with a user namespace.
+    pub first_id: u32,
 }
 
 impl Subtree {
     /// Returns the content of a directory, with names that are relative to it.
     pub fn content_of(top: OwnedFd) -> Self {
-        Self { top, start: PathBuf::new(), name: PathBuf::new(), emptied: &[] }
+        Self { top, start: PathBuf::new(), name: PathBuf::new(), emptied: &[], first_id: 0 }
     }
 
     /// Writes a tar. The files may change meanwhile.
     pub fn pack(&self, output: impl Write) -> Result<(), ImageError> {
-        let mut packer = Packer::new(output);
+        let mut packer = Packer { first_id: self.first_id, ..Packer::new(output) };
         walk(&self.top, &self.start, self.emptied, &self.name, |relative, entry| {
             let below = relative.strip_prefix(&self.start).unwrap_or(relative);
             let name = if below.as_os_str().is_empty() { self.name.clone() } else { self.name.join(below) };
@@ -179,11 +181,12 @@ struct Packer<W: Write> {
     first_names: BTreeMap<(u64, u64), Vec<u8>>,
     /// Total size of the regular files.
     size_bytes: u64,
+    first_id: u32,
 }
 
 impl<W: Write> Packer<W> {
     fn new(output: W) -> Self {
-        Self { tar: Writer::new(output), first_names: BTreeMap::new(), size_bytes: 0 }
+        Self { tar: Writer::new(output), first_names: BTreeMap::new(), size_bytes: 0, first_id: 0 }
     }
 
     fn append(&mut self, name: &Path, entry: &Entry) -> io::Result<()> {
@@ -191,8 +194,8 @@ impl<W: Write> Packer<W> {
         let meta = &entry.meta;
         let mut member = Member {
             mode: meta.mode() & 0o7777,
-            uid: meta.uid(),
-            gid: meta.gid(),
+            uid: meta.uid().saturating_sub(self.first_id),
+            gid: meta.gid().saturating_sub(self.first_id),
             modified: entry.modified(),
             ..Member::new(kind, name.as_os_str().as_bytes().to_vec())
         };

@@ -47,6 +47,8 @@ pub struct Placement {
     pub keeps_directories: bool,
     /// User and group for all files, instead of those in the tar.
     pub owner: Option<(u32, u32)>,
+    /// The id that the files of root show, in a container with a user namespace.
+    pub first_id: u32,
 }
 
 /// Unpacks a tar, which may be compressed, into a directory below `root`.
@@ -91,9 +93,18 @@ struct Unfinished {
 }
 
 impl Unpacker {
+    fn first_id(&self) -> Option<u32> {
+        self.placement.as_ref().map(|placement| placement.first_id).filter(|first| *first != 0)
+    }
+
     fn member(&mut self, mut member: Member, tar: &mut Reader<impl Read>) -> Result<(), ImageError> {
         if let Some(owner) = self.placement.as_ref().and_then(|placement| placement.owner) {
             (member.uid, member.gid) = owner;
+        }
+        if let Some(first) = self.first_id() {
+            // A laptop's user may have an id that the namespace lacks.
+            [member.uid, member.gid] =
+                [member.uid, member.gid].map(|id| if id < u16::MAX.into() { first + id } else { first });
         }
         let components = components(&member.name).ok_or_else(|| {
             ImageError::Layer(format!("invalid tar entry: {:?} is outside of the layer", lossy(&member.name)))
@@ -167,7 +178,13 @@ impl Unpacker {
             let above = self.resolve(above)?;
             match mkdirat(&above, name, DIRECTORY_MODE) {
                 // The daemon's umask must not change an image.
-                Ok(()) => rustix::fs::fchmod(open_directory(&above, name)?, DIRECTORY_MODE)?,
+                Ok(()) => {
+                    let made = open_directory(&above, name)?;
+                    rustix::fs::fchmod(&made, DIRECTORY_MODE)?;
+                    if let Some(first) = self.first_id() {
+                        rustix::fs::fchown(made, Some(Uid::from_raw(first)), Some(Gid::from_raw(first)))?;
+                    }
+                }
                 Err(Errno::EXIST) => {}
                 Err(error) => return Err(error),
             }

@@ -41,7 +41,7 @@ pub(crate) fn of(extras: &Extras) -> Vec<HostAccess<'_>> {
     let Extras {
         privileged, devices, device_requests, device_cgroup_rules, unmasked_paths, pid_mode, ipc_mode, uts_mode,
         userns_mode, cgroupns_mode, cgroup_parent, oom_kill_disable, cpu_shares, blkio_weight, mac_address, tmpfs,
-        annotations, blkio_device_weights,
+        annotations, blkio_device_weights, apparmor_profile,
         patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
         expose: _, no_network: _, runtime: _, shm_size: _, storage_opt: _, memory_reservation: _, cpu_period: _,
         cpu_quota: _, cpuset_cpus: _, blkio_read_bps: _, blkio_write_bps: _, blkio_read_iops: _, blkio_write_iops: _,
@@ -52,7 +52,8 @@ pub(crate) fn of(extras: &Extras) -> Vec<HostAccess<'_>> {
         ("pid", pid_mode, !pid_mode.is_empty()),
         ("ipc", ipc_mode, !matches!(ipc_mode.as_str(), "" | "private" | "shareable" | "none")),
         ("uts", uts_mode, !uts_mode.is_empty()),
-        ("userns_mode", userns_mode, !userns_mode.is_empty()),
+        ("userns_mode", userns_mode, userns_mode == "host"),
+        ("the AppArmor profile", apparmor_profile, !apparmor_profile.is_empty()),
         ("cgroup", cgroupns_mode, !matches!(cgroupns_mode.as_str(), "" | "private")),
         ("cgroup_parent", cgroup_parent, !cgroup_parent.is_empty()),
         ("oom_kill_disable", oom_kill_disable, *oom_kill_disable),

@@ -419,6 +419,12 @@ pub const ALL: &[Label] = &[
         "With `shared`, the containers of a task see the processes of each other",
     ),
     by_user(
+        "skep.userns",
+        Object::Service,
+        "`true`, `false` (default)",
+        "The tasks run in a [user namespace](../howto/confining-containers.md), so their root is nobody on the host",
+    ),
+    by_user(
         "skep.devices",
         Object::Service,
         "paths such as `/dev/net/tun`",

@@ -25,6 +25,7 @@ pub mod selector;
 pub mod size;
 pub mod text;
 pub mod time;
+pub mod user_namespace;
 
 pub mod anywhere;
 pub mod cluster;

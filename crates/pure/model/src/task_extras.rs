@@ -52,6 +52,9 @@ pub struct Extras {
     /// No path of /proc and /sys is masked or read-only: `security_opt: systempaths=unconfined`.
     #[serde(skip_serializing_if = "is_default")]
     pub unmasked_paths: bool,
+    /// An AppArmor profile that the host has loaded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub apparmor_profile: String,
     /// `host`.
     #[serde(skip_serializing_if = "is_default")]
     pub pid_mode: String,
@@ -61,7 +64,7 @@ pub struct Extras {
     /// `host`.
     #[serde(skip_serializing_if = "is_default")]
     pub uts_mode: String,
-    /// `host`.
+    /// `host` or `private`.
     #[serde(skip_serializing_if = "is_default")]
     pub userns_mode: String,
     /// `host` or `private`.

@@ -115,6 +115,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Details.is_file", Needs::of_managers(Format::THIRD)),
         ("Details.supersedes", Needs::of_managers(Format::THIRD)),
         ("Details.unsaved_images", Needs::of_managers(Format::THIRD)),
+        ("Extras.ApparmorProfile", Needs::of_all(Format::THIRD)),
         ("HostVolumes.found", Needs::of_managers(Format::THIRD)),
         ("HostVolumes.replaced", Needs::of_managers(Format(3))),
         ("HostVolumes.servers", Needs::of_managers(Format(3))),

@@ -169,7 +169,7 @@ fn add_security_option(
 ) -> Result<()> {
     let text = scalar(option);
     let unknown = || {
-        let known = "no-new-privileges, seccomp, apparmor=unconfined, label or systempaths=unconfined";
+        let known = "no-new-privileges, seccomp, apparmor, label or systempaths=unconfined";
         input.refuse(option, format!("the security option {} is not supported: use {known}", option.shown()))
     };
     match text.split_once(['=', ':']).unwrap_or((&text, "")) {
@@ -180,6 +180,7 @@ fn add_security_option(
         ("seccomp", file) => privileges.seccomp = Some(Seccomp::Custom(seccomp_profile(input, option, file)?)),
         ("apparmor", "unconfined") => privileges.apparmor = Some(AppArmor::Disabled),
         ("apparmor", "docker-default") => privileges.apparmor = Some(AppArmor::Default),
+        ("apparmor", name) if !name.is_empty() => name.clone_into(&mut extras.apparmor_profile),
         ("systempaths", "unconfined") => extras.unmasked_paths = true,
         ("label", label) => {
             let context = privileges.selinux.get_or_insert_default();

@@ -17,6 +17,7 @@ use super::parse;
 pub(super) struct Facts {
     pub(super) configuration: Configuration,
     pub(super) kernel: String,
+    pub(super) apparmor: skep_engine::apparmor::Support,
     /// `None` if it could not be tested.
     pub(super) lacks: Option<BTreeSet<Feature>>,
     pub(super) data_root: PathBuf,
@@ -92,6 +93,7 @@ impl Facts {
         let now = jiff::Timestamp::now();
         Self {
             configuration,
+            apparmor: skep_engine::apparmor::support(),
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             lacks: is_root.then(skep_net::missing_features),
             data_root: data_root.to_owned(),

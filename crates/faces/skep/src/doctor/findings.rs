@@ -1,6 +1,7 @@
 //! Decides from the facts about a host which parts of skep will not work there, and what to do. Pure.
 
 use serde::Serialize;
+use skep_engine::apparmor::{DEFAULT_PROFILE, Support};
 use skep_model::doctor::Feature;
 
 use super::configuration::Configuration;
@@ -51,7 +52,7 @@ fn fails(check: &'static str, says: impl Into<String>, advice: impl Into<String>
 
 /// Returns the findings in the order in which a host is set up.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let before = [configuration, kernel, network, overlay, cgroup, disk, engine, forwarding];
+    let before = [configuration, kernel, network, overlay, cgroup, apparmor, disk, engine, forwarding];
     let after = [subnets, mtu, ports, clock, names, certificates];
     let before = before.iter().map(|check| check(facts)).chain(firewall(facts));
     before.chain(after.iter().map(|check| check(facts))).collect()
@@ -172,6 +173,22 @@ fn cgroup(facts: &Facts) -> Finding {
         "enable them in the kernel's configuration or on its command line"
     };
     fails("control groups", format!("{version} lacks {}: these limits cannot be set", missing.join(", ")), advice)
+}
+
+fn apparmor(facts: &Facts) -> Finding {
+    const CHECK: &str = "AppArmor";
+    match facts.apparmor {
+        Support::Ready => ok(CHECK, format!("new containers get the profile {DEFAULT_PROFILE}")),
+        Support::Absent if facts.lacks.is_none() => {
+            warning(CHECK, "not checked: this needs root", "run `skep doctor` as root")
+        }
+        Support::Absent => ok(CHECK, "not available on this host, so containers have no profile"),
+        Support::LacksParser => warning(
+            CHECK,
+            "containers have no profile, because apparmor_parser is missing",
+            "install the package apparmor",
+        ),
+    }
 }
 
 fn disk(facts: &Facts) -> Finding {
@@ -318,6 +335,7 @@ mod tests {
     fn healthy_host() -> Facts {
         Facts {
             kernel: "6.1.0-27-amd64".into(),
+            apparmor: Support::Ready,
             lacks: Some([Feature::WayBack].into()),
             data_root: "/var/lib/skep".into(),
             filesystem: "ext4".into(),

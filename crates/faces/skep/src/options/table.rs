@@ -470,7 +470,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         "userns-remap",
         "userns-remap",
         Text,
-        Refused("user namespaces are not supported"),
+        Refused("give services the label skep.userns instead"),
         "User/Group setting for user namespaces",
     ),
     row("validate", "", Switch, Obeyed, "Validate daemon configuration and exit"),

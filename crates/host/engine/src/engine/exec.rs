@@ -19,7 +19,7 @@ use crate::handle::Container;
 use crate::rootfs::RootDir;
 use crate::spec;
 use crate::supervisor::client::Launched;
-use crate::supervisor::protocol::Launch;
+use crate::supervisor::protocol::{Launch, UserNamespace};
 
 /// Time that a finished exec can still be asked for its exit code (moby removes them every five minutes).
 const ENDED_EXEC_LIFETIME: Duration = Duration::from_secs(300);
@@ -294,7 +294,7 @@ impl Engine {
             let why = crate::logs::error_text(&error);
             start_failed(&format!("chdir to cwd ({asked:?}) set in config.json failed: {why}"), 127)
         })?;
-        let process = spec::process(&spec::Process {
+        let mut process = spec::process(&spec::Process {
             args: &config.cmd,
             env: &env,
             cwd: spec::working_dir(asked),
@@ -303,6 +303,8 @@ impl Engine {
             console_size: *locked(&exec.console_size),
             oom_score_adj: host.oom_score_adj,
         });
+        let confinement = self.confinement(record)?;
+        confinement.apply_to_process(&mut process)?;
         let privileged = host.privileged || config.privileged;
         let capabilities = self.run_capabilities(record, privileged)?;
         let bundle = self.oci_bundle(&record.id);
@@ -318,6 +320,7 @@ impl Engine {
             process: path.to_string_lossy().into_owned(),
             subgroup: self.cgroup(record).subgroup_of(record.state.pid),
             more_variables: self.links_file(record),
+            user_namespace: (confinement.first_id != 0).then_some(UserNamespace::Of { pid: record.state.pid }),
             tty: config.tty,
             security: super::security::security(self, host, capabilities, privileged)?,
             ..Launch::default()

@@ -87,7 +87,7 @@ impl Engine {
         let stream = self.packed(&container, Scope::to_read(&path), move |root| {
             let place = Place::find(root, &path).map_err(missing(&path, &name))?;
             let name = PathBuf::from(&place.stat.name);
-            Ok((Subtree { top: place.parent, start: place.file, name, emptied }, place.stat))
+            Ok((Subtree { top: place.parent, start: place.file, name, emptied, first_id: 0 }, place.stat))
         });
         let answer = stream.await?;
         self.emit(&container.record(), "archive-path", &[]);
@@ -115,6 +115,7 @@ impl Engine {
         let record = container.record();
         let (name, path) = (key.to_owned(), path.to_owned());
         let input = BodyReader::new(input);
+        let engine = self.clone();
         let unpack = move |root: &RootDir| {
             let directory = resolved(root, &clean(&path));
             root.directory(&directory).map_err(|error| match error.kind() {
@@ -133,7 +134,12 @@ impl Engine {
                 }
                 false => None,
             };
-            let placement = Placement { directory, keeps_directories: options.keeps_directories, owner };
+            let placement = Placement {
+                directory,
+                keeps_directories: options.keeps_directories,
+                owner,
+                first_id: engine.confinement(&record)?.first_id,
+            };
             let root = root.try_clone().map_err(EngineError::file("failed to open", "/"))?;
             skep_image::unpack_files(input, root, placement).map_err(EngineError::from)
         };
@@ -167,8 +173,10 @@ impl Engine {
         self.inner.tasks.spawn(async move {
             let chosen = Arc::new(std::sync::Mutex::new(Some(chosen)));
             let told = chosen.clone();
+            let (own, record) = (engine.clone(), container.record());
             let pack = move |root: &RootDir| {
                 let (files, answer) = choose(root)?;
+                let files = Subtree { first_id: own.confinement(&record)?.first_id, ..files };
                 if let Some(chosen) = locked(&told).take() {
                     let _ = chosen.send(Ok(answer));
                 }

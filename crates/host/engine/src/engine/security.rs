@@ -17,6 +17,7 @@ pub(super) struct Options<'a> {
     no_new_privileges: Option<bool>,
     seccomp: Option<Seccomp<'a>>,
     writable_cgroups: Option<bool>,
+    pub(super) apparmor: Option<&'a str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +49,10 @@ impl<'a> Options<'a> {
                 ("seccomp", "unconfined") => read.seccomp = Some(Seccomp::Unconfined),
                 ("seccomp", "builtin" | "default") => read.seccomp = Some(Seccomp::Builtin),
                 ("seccomp", profile) => read.seccomp = Some(Seccomp::Profile(profile)),
-                // Containers have no AppArmor profile that could be disabled.
-                ("label", "disable") | ("apparmor", "unconfined") => {}
+                ("apparmor", profile) => read.apparmor = Some(profile),
+                ("label", "disable") => {}
                 ("label", _) if !selinux => {}
-                ("label" | "apparmor", _) => {
+                ("label", _) => {
                     return Err(EngineError::NotImplemented(format!("--security-opt {option} is not supported yet")));
                 }
                 _ => return Err(EngineError::Invalid(format!("invalid --security-opt 2: {option:?}"))),

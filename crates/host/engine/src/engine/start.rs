@@ -1,6 +1,7 @@
 //! `docker start`: mounts the root, sets up sandbox and volumes, writes the runtime spec, and calls the supervisor. If
 //! a step fails, everything is undone.
 
+mod confinement;
 mod secrets;
 pub(super) mod step;
 mod values;
@@ -26,7 +27,7 @@ use crate::spec::mounts::SpecMount;
 use crate::spec::user::ResolvedUser;
 use crate::spec::{self, Namespace, SpecInput, cdi, devices};
 use crate::supervisor::client::Launched;
-use crate::supervisor::protocol::{Launch, Security};
+use crate::supervisor::protocol::{Launch, Security, UserNamespace};
 use crate::volume::{Access, MissingDisk, Populate};
 
 impl Engine {
@@ -372,7 +373,8 @@ const CGROUP_VIEW: &str = "cgroup";
 const SUBPATHS: &str = "subpaths";
 const IMAGE: &str = "image";
 const SECRETS: &str = "secrets";
-pub(super) const BUNDLE_MOUNTS: [&str; 4] = [CGROUP_VIEW, IMAGE, SUBPATHS, SECRETS];
+const SHIFTED: &str = "shifted";
+pub(super) const BUNDLE_MOUNTS: [&str; 5] = [SHIFTED, CGROUP_VIEW, IMAGE, SUBPATHS, SECRETS];
 
 #[derive(Debug)]
 struct Namespaces {
@@ -512,6 +514,7 @@ impl Preparation {
             devices: self.devices(&edits)?,
         });
         edits.add_hooks(&mut spec);
+        let first_id = self.confine(&mut spec, root)?;
         let text = serde_json::to_vec(&spec)
             .map_err(|e| EngineError::Internal(format!("failed to encode the runtime spec: {e}")))?;
         std::fs::create_dir_all(&bundle)
@@ -528,6 +531,7 @@ impl Preparation {
             stdin: record.config.open_stdin,
             output: true,
             keep: true,
+            user_namespace: (first_id != 0).then_some(UserNamespace::New { first_id }),
             more_variables: self.engine.links_file(&record),
             device_cgroup: self.engine.cgroup(&record).v2_directory().to_string_lossy().into_owned(),
             oom_control: self.oom_control().unwrap_or_default().to_string_lossy().into_owned(),

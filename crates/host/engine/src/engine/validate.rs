@@ -2,6 +2,7 @@
 
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::path::clean;
+use skep_model::user_namespace;
 
 use super::{Engine, docker_root};
 use crate::container::NetworkChoice;
@@ -44,7 +45,11 @@ impl Engine {
             "default".clone_into(&mut host.network_mode);
         }
         self.inner.config.containers.complete(host, self.inner.features.cgroup_v2);
-        if !matches!(host.userns_mode.as_str(), "" | "host") {
+        if host.userns_mode == user_namespace::PRIVATE {
+            let modes = [&host.network_mode, &host.pid_mode, &host.ipc_mode, &host.uts_mode];
+            user_namespace::check(host.privileged, modes, &host.cap_add)
+                .map_err(|invalid| EngineError::Invalid(invalid.0))?;
+        } else if !matches!(host.userns_mode.as_str(), "" | "host") {
             return Err(EngineError::NotImplemented("a user namespace (--userns) is not supported".to_owned()));
         }
         if host.oom_kill_disable == Some(true) && host.memory == 0 {

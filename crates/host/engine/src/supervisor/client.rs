@@ -86,6 +86,7 @@ struct Shared {
     sequence: AtomicU64,
     seals: AtomicBool,
     reads_variables: AtomicBool,
+    has_user_namespaces: AtomicBool,
     freezes: AtomicBool,
 }
 
@@ -113,6 +114,7 @@ impl Connection {
             sequence: AtomicU64::new(1),
             seals: AtomicBool::new(false),
             reads_variables: AtomicBool::new(false),
+            has_user_namespaces: AtomicBool::new(false),
             freezes: AtomicBool::new(false),
         });
         let (known_tx, mut known_rx) = mpsc::unbounded_channel();
@@ -132,10 +134,11 @@ impl Connection {
     /// Returns the supervisor's process id.
     async fn hello(&self) -> Result<i32> {
         match self.request(Op::Hello).await? {
-            (Answer::Hello { pid, seals, freezes, reads_variables, .. }, _) => {
+            (Answer::Hello { pid, seals, freezes, reads_variables, has_user_namespaces, .. }, _) => {
                 self.shared.freezes.store(freezes, Ordering::Relaxed);
                 self.shared.seals.store(seals, Ordering::Relaxed);
                 self.shared.reads_variables.store(reads_variables, Ordering::Relaxed);
+                self.shared.has_user_namespaces.store(has_user_namespaces, Ordering::Relaxed);
                 Ok(pid)
             }
             _ => Err(lost()),
@@ -149,6 +152,10 @@ impl Connection {
 
     pub(crate) fn reads_variables(&self) -> bool {
         self.shared.reads_variables.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_user_namespaces(&self) -> bool {
+        self.shared.has_user_namespaces.load(Ordering::Relaxed)
     }
 
     /// Returns whether the supervisor supports [`Self::freeze`].

@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::{CStr, CString};
 use std::io::Write;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -39,6 +39,7 @@ impl ExecFailure {
 #[derive(Clone)]
 pub(crate) struct SkepExecutor {
     pub(crate) security: Security,
+    pub(crate) user_namespace: Option<Arc<OwnedFd>>,
     /// Compiled filter; empty means none.
     pub(crate) filter: Arc<Vec<u8>>,
     /// Contents of [`Launch::more_variables`](super::protocol::Launch::more_variables).
@@ -118,7 +119,12 @@ impl SkepExecutor {
             crate::container::resize(std::io::stdin(), side(size.height()), side(size.width()))
                 .map_err(|e| failed("error setting the size of the terminal", &e))?;
         }
+        replace_hosts_null().map_err(|e| failed("error replacing /dev/null", &e))?;
         own_stdio(process.user().uid());
+        if let Some(namespace) = &self.user_namespace {
+            nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWUSER)
+                .map_err(|e| failed("error entering the user namespace", &e))?;
+        }
         sys::process::reset_signals();
         // In runc's order. Without no_new_privs, loading a filter needs CAP_SYS_ADMIN, so it comes before the
         // capabilities are dropped. Otherwise it comes last.
@@ -145,8 +151,32 @@ fn with_more<'a>(env: &'a [CString], more: &'a str) -> Vec<&'a CStr> {
     env.iter().map(CString::as_c_str).chain(more).collect()
 }
 
+/// Replaces streams that are the host's `/dev/null`, whose owner and mode the process could change through them.
+fn replace_hosts_null() -> std::io::Result<()> {
+    use rustix::fs::{MemfdFlags, Mode, OFlags};
+    let is_null = |fd: BorrowedFd<'_>| {
+        rustix::fs::fstat(fd)
+            .is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFCHR && stat.st_rdev == rustix::fs::makedev(1, 3))
+    };
+    // The container may have put anything in the place of its own.
+    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let own = rustix::fs::open("/dev/null", flags, Mode::empty()).ok().filter(|file| is_null(file.as_fd()));
+    let null = own.map_or_else(|| rustix::fs::memfd_create("null", MemfdFlags::CLOEXEC), Ok)?;
+    rustix::io::ioctl_fionbio(&null, false)?;
+    if is_null(std::io::stdin().as_fd()) {
+        nix::unistd::dup2_stdin(&null)?;
+    }
+    if is_null(std::io::stdout().as_fd()) {
+        nix::unistd::dup2_stdout(&null)?;
+    }
+    if is_null(std::io::stderr().as_fd()) {
+        nix::unistd::dup2_stderr(&null)?;
+    }
+    Ok(())
+}
+
 /// Gives the pipes or the terminal to the process's user, as runc does. Only their owner can open `/dev/stdout`, to
-/// which many images log. A stream that is neither is the host's `/dev/null`.
+/// which many images log.
 fn own_stdio(uid: u32) {
     for fd in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
         let is_pipe = || rustix::fs::fstat(fd).is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFIFO);

@@ -19,7 +19,7 @@ use skep_model::error::sentence;
 use super::causes::Causes;
 use super::executor::{ExecFailure, SkepExecutor};
 use super::packet;
-use super::protocol::Launch;
+use super::protocol::{Launch, UserNamespace};
 
 /// The child's ends of its stdio.
 #[derive(Debug, Default)]
@@ -68,11 +68,17 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
         "" => String::new(),
         path => std::fs::read_to_string(path).map_err(|e| failure(format!("failed to read {path}: {e}")))?,
     };
+    let user_namespace = launch.user_namespace.map(|wanted| match wanted {
+        UserNamespace::New { first_id } => crate::user_namespace::create(first_id),
+        UserNamespace::Of { pid } => std::fs::File::open(format!("/proc/{pid}/ns/user")).map(OwnedFd::from),
+    });
+    let user_namespace = user_namespace.transpose().map_err(|e| failure(format!("user namespace: {e}")))?;
     let (report_read, report_write) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(|e| failure(e.to_string()))?;
     let executor = SkepExecutor {
         security: launch.security.clone(),
         filter: Arc::new(filter),
+        user_namespace: user_namespace.map(Arc::new),
         more_variables: Arc::new(more_variables),
         report: Arc::new(std::fs::File::from(report_write)),
     };

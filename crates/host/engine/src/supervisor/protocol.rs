@@ -78,7 +78,16 @@ pub struct Launch {
     /// File with variables that the process gets unless its spec has them, each ended by a zero byte. libcontainer
     /// would need 10 ms for a few thousand. Only for a supervisor that supports it (see [`Answer::Hello`]).
     pub more_variables: String,
+    /// Only for a supervisor that supports it (see [`Answer::Hello`]).
+    pub user_namespace: Option<UserNamespace>,
     pub security: Security,
+}
+
+/// The user namespace that a process enters last, when its other namespaces and its mounts are complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserNamespace {
+    New { first_id: u32 },
+    Of { pid: i32 },
 }
 
 /// Settings that our executor applies to itself right before `execve`.
@@ -120,6 +129,9 @@ pub enum Answer {
         /// True if the supervisor supports [`Launch::more_variables`].
         #[serde(default)]
         reads_variables: bool,
+        /// True if the supervisor supports [`Launch::user_namespace`].
+        #[serde(default)]
+        has_user_namespaces: bool,
     },
     /// Comes with the descriptors that [`Stdio`] names.
     Started {

@@ -345,8 +345,15 @@ impl Server {
         }
         let pid = nix::unistd::getpid().as_raw();
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        let hello =
-            Answer::Hello { protocol: PROTOCOL, version, pid, seals: true, freezes: true, reads_variables: true };
+        let hello = Answer::Hello {
+            protocol: PROTOCOL,
+            version,
+            pid,
+            seals: true,
+            freezes: true,
+            reads_variables: true,
+            has_user_namespaces: true,
+        };
         self.answer(seq, hello, Vec::new());
     }
 

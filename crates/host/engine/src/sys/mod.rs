@@ -5,4 +5,5 @@ pub(crate) mod mount;
 pub(crate) mod process;
 pub(crate) mod quota;
 pub(crate) mod seccomp;
+pub(crate) mod user_namespace;
 pub(crate) mod watch;

@@ -56,7 +56,7 @@ fn set_host_config(extras: &Extras, host: &mut HostConfig) {
         annotations, no_network, privileged, devices, device_requests, device_cgroup_rules, unmasked_paths, pid_mode,
         ipc_mode, uts_mode, userns_mode, cgroupns_mode, cgroup_parent, runtime, shm_size, tmpfs, storage_opt,
         memory_reservation, oom_kill_disable, cpu_shares, cpu_period, cpu_quota, cpuset_cpus, blkio_weight,
-        blkio_device_weights, blkio_read_bps, blkio_write_bps, blkio_read_iops, blkio_write_iops,
+        blkio_device_weights, blkio_read_bps, blkio_write_bps, blkio_read_iops, blkio_write_iops, apparmor_profile,
         patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
         expose: _, mac_address: _,
     } = extras.clone();
@@ -93,6 +93,7 @@ fn set_host_config(extras: &Extras, host: &mut HostConfig) {
         blkio_device_write_iops: throttles(blkio_write_iops),
         ..std::mem::take(host)
     };
+    host.security_opt.extend((!apparmor_profile.is_empty()).then(|| format!("apparmor={apparmor_profile}")));
     if no_network {
         "none".clone_into(&mut host.network_mode);
     }

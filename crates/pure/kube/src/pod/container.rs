@@ -7,7 +7,7 @@ use skep_model::container::{DeviceRequest, HealthConfig};
 use skep_model::extras::Extras;
 use skep_model::pod_setup::{ContainerSetup, PullPolicy};
 use skep_model::reference::Reference;
-use skep_model::task::{ContainerSpec, PodMember, Privileges, ResourceRequirements, Resources, Seccomp};
+use skep_model::task::{AppArmor, ContainerSpec, PodMember, Privileges, ResourceRequirements, Resources, Seccomp};
 
 use super::probes;
 use super::values::{self, number, requested, seconds};
@@ -61,6 +61,23 @@ fn security<'a>(pod: &'a Value, given: &'a Value, key: &str) -> &'a Value {
     given["securityContext"].get(key).unwrap_or(&pod["securityContext"][key])
 }
 
+/// Sets the AppArmor profile that the fields name, or else the older annotation. Returns false for an invalid one.
+pub(super) fn set_apparmor(container: &mut ContainerSpec, pod: &Value, given: &Value, annotation: &str) -> bool {
+    let profile = security(pod, given, "appArmorProfile");
+    let name = profile["localhostProfile"].as_str().or(annotation.strip_prefix("localhost/"));
+    match (profile["type"].as_str().unwrap_or(annotation), name) {
+        ("" | "RuntimeDefault" | "runtime/default", _) => {}
+        ("Unconfined" | "unconfined", _) => {
+            container.privileges.get_or_insert_default().apparmor = Some(AppArmor::Disabled)
+        }
+        (_, Some(name)) if !name.is_empty() => {
+            name.clone_into(&mut container.extras.get_or_insert_default().apparmor_profile)
+        }
+        _ => return false,
+    }
+    true
+}
+
 fn spec(namespace: &str, pod: &Value, given: &Value) -> ContainerSpec {
     let own = &given["securityContext"];
     let of_pod = &pod["securityContext"];
@@ -74,6 +91,7 @@ fn spec(namespace: &str, pod: &Value, given: &Value) -> ContainerSpec {
         privileged: own["privileged"].is_true(),
         pid_mode: mode("hostPID"),
         ipc_mode: mode("hostIPC"),
+        userns_mode: if pod["hostUsers"] == false { skep_model::user_namespace::PRIVATE } else { "" }.to_owned(),
         device_requests: gpus(given),
         ..Extras::default()
     };

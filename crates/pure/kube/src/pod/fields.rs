@@ -16,7 +16,7 @@ pub(crate) const FIELDS: Fields = &[
     ("priority preemptionPolicy", NoEffect("the PriorityClass decides")),
     ("activeDeadlineSeconds", Refused("use that of a Job")),
     ("ephemeralContainers", Refused("use `kubectl exec`, or `kubectl debug --copy-to`")),
-    ("hostUsers", Only(&["true"], "skep has no user namespaces: use runAsUser")),
+    ("hostUsers", Done),
     ("hostnameOverride", Refused("use hostname")),
     ("setHostnameAsFQDN", Only(&["false"], "`hostname -f` gives the full name")),
     ("os.name", Only(&["linux"], "all nodes run Linux")),
@@ -53,8 +53,8 @@ const SECURITY: Fields = &[
     ("runAsUser runAsGroup runAsNonRoot", Done),
     ("seccompProfile.type", Only(&["RuntimeDefault", "Unconfined"], "set the daemon's seccomp-profile")),
     ("seccompProfile.localhostProfile", Refused("set the daemon's seccomp-profile")),
-    ("appArmorProfile.type", Only(&["Unconfined"], "skep loads no AppArmor profiles")),
-    ("appArmorProfile.localhostProfile seLinuxOptions", Refused("use capabilities and seccomp")),
+    ("appArmorProfile", Done),
+    ("seLinuxOptions", Refused("use capabilities and seccomp")),
     ("windowsOptions", NoEffect("all nodes run Linux")),
 ];
 

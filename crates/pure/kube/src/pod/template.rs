@@ -36,13 +36,6 @@ pub(crate) fn compile(
     let identity = identity(&write.name.namespace, template, naming);
     let account = write.document("serviceaccounts", &identity.namespace, &identity.account).unwrap_or(Value::Null);
     let mut setup = setup(template, &identity, &account);
-    if let Some((key, _)) =
-        setup.annotations.iter().find(|(key, value)| key.starts_with(APPARMOR_PREFIX) && *value != "unconfined")
-    {
-        return Err(
-            write.invalid(below(path, &format!("metadata.annotations[{key}]")), "skep loads no AppArmor profiles")
-        );
-    }
     let count = pod["containers"].items().len() + pod["initContainers"].items().len();
     if pod["containers"].items().is_empty() || count > MAX_CONTAINERS {
         return Err(write.invalid(below(&place, "containers"), format!("a pod has 1 to {MAX_CONTAINERS} containers")));
@@ -56,6 +49,18 @@ pub(crate) fn compile(
         for (index, given) in pod[list].items().iter().enumerate() {
             let place = format!("{place}.{list}[{index}]");
             let (mut member, mut own) = container::compile(write, pod, given, &place)?;
+            let key = format!("{APPARMOR_PREFIX}{}", given["name"].text());
+            if !container::set_apparmor(
+                &mut member.container,
+                pod,
+                given,
+                template["metadata"]["annotations"][&key].text(),
+            ) {
+                return Err(write.invalid(
+                    below(path, &format!("metadata.annotations[{key}]")),
+                    "must be runtime/default, unconfined or localhost/PROFILE",
+                ));
+            }
             volumes.mount(given, &place, &mut member.container, &mut own)?;
             if has_token != Some(false) {
                 volumes.mount_account(&member.container, &mut own);

@@ -4,6 +4,7 @@ use super::{Extras, RUNTIMES};
 use crate::error::{Invalid, invalid};
 use crate::network::{BRIDGE, HOST_NETWORKS};
 use crate::service::{Mode, PublishMode, ServiceSpec, UpdateOrder};
+use crate::user_namespace;
 
 /// Limit of a container's name, in bytes.
 const MAX_NAME: usize = 255;
@@ -14,6 +15,11 @@ pub(crate) fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     addresses(spec)?;
     let Some(extras) = &spec.task.container.extras else { return Ok(()) };
     modes(extras)?;
+    if extras.userns_mode == user_namespace::PRIVATE {
+        let networks = spec.networks().iter().map(|attachment| &attachment.target);
+        let modes = networks.chain([&extras.pid_mode, &extras.ipc_mode, &extras.uts_mode]);
+        user_namespace::check(extras.privileged, modes, &spec.task.container.capability_add)?;
+    }
     if extras.uts_mode == "host" && !spec.task.container.hostname.is_empty() {
         return invalid("hostname and uts: host exclude each other: remove one of them");
     }
@@ -53,7 +59,7 @@ fn modes(extras: &Extras) -> Result<(), Invalid> {
         ("pid", &extras.pid_mode, &["host"]),
         ("ipc", &extras.ipc_mode, &["host", "private", "shareable", "none"]),
         ("uts", &extras.uts_mode, &["host"]),
-        ("userns_mode", &extras.userns_mode, &["host"]),
+        ("userns_mode", &extras.userns_mode, &["host", user_namespace::PRIVATE]),
         ("cgroup", &extras.cgroupns_mode, &["host", "private"]),
         ("runtime", &extras.runtime, &RUNTIMES),
     ];

@@ -4,13 +4,13 @@
 
 use super::check::MAX_CONTAINERS;
 use super::probes::{self, parse_command};
-use crate::Labels;
 use crate::container::DeviceMapping;
 use crate::error::{Invalid, invalid};
 use crate::lifecycle::{ContainerRole, Dependency, Hook, Lifecycle, ProbeKind, WaitUntil};
 use crate::path::clean;
 use crate::service::ServiceSpec;
 use crate::task::{Pod, PodMember, TaskSpec};
+use crate::{Labels, user_namespace};
 
 pub const SIDECARS: &str = "skep.sidecars";
 pub const INIT: &str = "skep.init";
@@ -23,7 +23,7 @@ pub const CONTAINER: &str = "skep.container";
 
 /// Whether a service's label concerns its own container, and not its whole task.
 pub fn is_of_container(key: &str) -> bool {
-    key == DEVICES || key.starts_with("skep.probe.") || key.starts_with("skep.hook.")
+    key == DEVICES || key == user_namespace::LABEL || key.starts_with("skep.probe.") || key.starts_with("skep.hook.")
 }
 
 /// A service whose container joins the pod.
@@ -42,6 +42,7 @@ pub struct PodLabels {
     /// Only its probes and hooks are set.
     own: Lifecycle,
     shares_processes: bool,
+    has_user_namespace: bool,
     shared_folders: Vec<String>,
     devices: Vec<DeviceMapping>,
 }
@@ -61,6 +62,11 @@ impl PodLabels {
             Some("shared") if labels.contains_key(SIDECARS) => true,
             Some(value) => return invalid(format!("label {PID}={value}: must be private, or shared with {SIDECARS}")),
         };
+        let has_user_namespace = match labels.get(user_namespace::LABEL).map(String::as_str) {
+            None | Some("false") => false,
+            Some("true") => true,
+            Some(value) => return invalid(format!("label {}={value}: must be true or false", user_namespace::LABEL)),
+        };
         let device = |path: String| DeviceMapping {
             path_on_host: path.clone(),
             path_in_container: path,
@@ -70,6 +76,7 @@ impl PodLabels {
             templates: templates(labels)?,
             own,
             shares_processes,
+            has_user_namespace,
             shared_folders: paths(labels, SHARE, "/cache")?,
             devices: paths(labels, DEVICES, "/dev/net/tun")?.into_iter().map(device).collect(),
         })
@@ -105,10 +112,19 @@ impl PodLabels {
         pod.main.after.extend(after);
         pod.main.pid_of = pid_of.or(pod.main.pid_of.take());
         spec.task.pod.take_if(|pod| is_plain(pod));
+        for (_, container) in spec.task.containers_mut().filter(|_| self.has_user_namespace) {
+            user_namespace::PRIVATE.clone_into(&mut container.extras.get_or_insert_default().userns_mode);
+        }
     }
 
     /// Undoes [`Self::add_to`], and leaves what a Compose file has set.
     pub fn remove_from(&self, task: &mut TaskSpec) {
+        for (_, container) in task.containers_mut().filter(|_| self.has_user_namespace) {
+            container.extras = container
+                .extras
+                .take()
+                .and_then(|extras| crate::task_extras::Extras { userns_mode: String::new(), ..*extras }.into_field());
+        }
         if let Some(mut extras) = task.container.extras.take() {
             remove_end(&mut extras.devices, &self.devices);
             task.container.extras = extras.into_field();

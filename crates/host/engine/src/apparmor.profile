@@ -1,0 +1,28 @@
+# The default profile of containers. It allows what their namespaces and capabilities do, except for mounts, the
+# settings of the host's kernel, and reaching processes under other profiles.
+profile skep-default flags=(attach_disconnected,mediate_deleted) {
+  capability,
+  file,
+  network,
+  unix,
+  umount,
+  deny mount,
+
+  signal (receive),
+  signal (send) peer=skep-default,
+  ptrace (readby, tracedby),
+  ptrace (read, trace) peer=skep-default,
+
+  # In /proc, only the folders of processes and the limits of shared memory can be written.
+  deny /proc/* w,
+  deny /proc/[^0-9s]*/** w,
+  deny /proc/{s[^y]*,sys?*}/** w,
+  deny /proc/sys/[^k]** w,
+  deny /proc/sys/kernel/{[^s]**,s[^h]**} w,
+  deny /proc/{kcore,sysrq-trigger} rwklx,
+
+  # In /sys, only control groups can.
+  deny /sys/{[^f]*,f[^s]*}/** wklx,
+  deny /sys/fs/{[^c]*,c[^g]*}/** wklx,
+  deny /sys/{firmware,kernel/security,devices/virtual/powercap}/** rwklx,
+}
