@@ -80,6 +80,34 @@ pub fn requests(view: &View, token: u64) -> Vec<(ProbedHost, ProbeRequest)> {
     asked.iter().cloned().enumerate().map(|(own, host)| (host, request(own))).collect()
 }
 
+/// The same, to test only the port of encrypted traffic.
+pub fn requests_for_encryption(view: &View, token: u64) -> Vec<(ProbedHost, ProbeRequest)> {
+    let port = Needs::of(view).tunnel_port;
+    requests(view, token)
+        .into_iter()
+        .map(|(host, request)| (host, ProbeRequest { tcp: Vec::new(), udp: vec![port], ..request }))
+        .collect()
+}
+
+/// Returns the reason why encryption would cut hosts off from each other.
+pub fn obstacle_to_encryption(view: &View, asked: &[ProbedHost]) -> Option<String> {
+    let usual = Needs::of(view);
+    let port = usual.tunnel_port;
+    for host in asked {
+        match &host.answer {
+            Err(error) => return Some(format!("{} could not be checked: {error}", host.name)),
+            Ok((report, _)) if report.lacks.contains(&Feature::Tap) => {
+                return Some(format!("{} has no /dev/net/tun: run `modprobe tun` there", host.name));
+            }
+            Ok(_) => {}
+        }
+    }
+    let blocked =
+        pairs(&Needs { udp: vec![port], ..usual }, asked).into_iter().filter(|pair| pair.packet_bytes.is_none());
+    let ways = listed(blocked.map(|pair| format!("{} to {}", pair.from, pair.to)));
+    (!ways.is_empty()).then(|| format!("port {port}/udp is closed from {ways}: open it in their firewalls"))
+}
+
 fn asked(view: &View, node: &Node) -> Option<ProbedHost> {
     Some(ProbedHost {
         node_id: node.id.clone(),
@@ -114,12 +142,14 @@ impl Needs {
     fn of(view: &View) -> Self {
         let vxlan = view.cluster().map_or(DEFAULT_DATA_PATH_PORT, |cluster| cluster.data_path_port);
         let is_anywhere = anywhere::is_on(view);
-        let sealed = is_anywhere || view.networks().any(|network| network.spec.is_encrypted());
+        let sealed = crate::encryption::is_on(view) || view.networks().any(|network| network.spec.is_encrypted());
         let mut udp = vec![vxlan, GOSSIP_PORT];
         let tunnel_port = vxlan.saturating_add(1);
         udp.extend(sealed.then_some(tunnel_port));
         if is_anywhere {
             udp.clear();
+        } else if crate::encryption::is_on(view) {
+            udp = vec![tunnel_port, GOSSIP_PORT];
         }
         let narrowest = view.nodes().filter_map(|node| node.description.link_mtu).min();
         let mut networks: BTreeMap<u16, Vec<(String, u32)>> = BTreeMap::new();

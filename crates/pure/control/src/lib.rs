@@ -40,6 +40,7 @@ pub mod census;
 pub mod certificates;
 pub mod dispatch;
 pub mod doctor;
+pub mod encryption;
 mod explain;
 pub mod following;
 pub mod large_swarm;

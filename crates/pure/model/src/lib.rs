@@ -9,6 +9,7 @@
 
 pub mod disk;
 pub mod doctor;
+pub mod encryption;
 pub mod error;
 pub mod explain;
 pub mod generic;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Labels;
 use crate::access::Role;
 use crate::error::{Invalid, invalid};
+use crate::settings::NETWORK_ENCRYPTION;
 use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
 use crate::time::parse_go_duration;
+use crate::{Labels, encryption};
 
 pub struct Setting {
     pub key: &'static str,
@@ -30,6 +31,7 @@ enum Kind {
     Url(&'static [&'static str]),
     Telegram,
     Roles,
+    OneOf(&'static [&'static str]),
 }
 
 macro_rules! settings {
@@ -40,6 +42,7 @@ macro_rules! settings {
 }
 
 const HTTP: Kind = Kind::Url(&["https", "http"]);
+const ENCRYPTION: Kind = Kind::OneOf(&[encryption::OFF, encryption::PUBLIC, encryption::ALWAYS]);
 const SMTP: Kind = Kind::Url(&["smtps", "smtp"]);
 
 settings! {
@@ -55,6 +58,7 @@ settings! {
     OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
     OTHER_TOOLS: "automation.other-tools", "false", Kind::Switch, "Labels of swarm-cronjob, Shepherd and others work";
     NETWORK_ANYWHERE: "network.anywhere", "false", Kind::Switch, "Hosts may be behind NAT; all overlays are encrypted";
+    NETWORK_ENCRYPTION: "network.encryption", "off", ENCRYPTION, "Overlays are encrypted: off, public (if a host has such an address) or always";
     KUBERNETES_ENABLED: "kubernetes.enabled", "false", Kind::Switch, "Managers serve the Kubernetes API";
     KUBERNETES_PORT: "kubernetes.port", "6443", Kind::Number(u16::MAX), "TLS port of that API on every manager";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep 30 days of usage and traffic";
@@ -80,8 +84,15 @@ settings! {
 pub const ALERT_CHANNELS: [&Setting; 7] =
     [ALERTS_WEBHOOK, ALERTS_NTFY, ALERTS_SMTP, ALERTS_SLACK, ALERTS_DISCORD, ALERTS_TELEGRAM, ALERTS_TEAMS];
 /// The settings that a leader of release 0.2.0 would ignore.
-pub const OF_THIRD_FORMAT: [&Setting; 6] =
-    [ALERTS_SLACK, ALERTS_DISCORD, ALERTS_TELEGRAM, ALERTS_TEAMS, ALERTS_HEARTBEAT, ALERTS_DEPLOYS];
+pub const OF_THIRD_FORMAT: &[&Setting] = &[
+    NETWORK_ENCRYPTION,
+    ALERTS_SLACK,
+    ALERTS_DISCORD,
+    ALERTS_TELEGRAM,
+    ALERTS_TEAMS,
+    ALERTS_HEARTBEAT,
+    ALERTS_DEPLOYS,
+];
 
 /// Returns the URL of `sendMessage` and the chat that a value of [`ALERTS_TELEGRAM`] stands for.
 pub fn telegram_call(value: &str) -> Option<(String, &str)> {
@@ -181,6 +192,7 @@ impl Kind {
                 telegram_call(value).is_some(),
                 "like 123456:ABC-DEF@-1001234, or the URL of sendMessage with ?chat_id=".to_owned(),
             ),
+            Self::OneOf(words) => (words.contains(&value), format!("one of {}", words.join(", "))),
             Self::Roles => (roles(value).is_some(), "like ops=admin;shop=operator:shop;staff=read-only".to_owned()),
         };
         if fits { Ok(()) } else { Err(wanted) }

@@ -172,6 +172,17 @@ pub(crate) async fn toward(peer: &str) -> Option<IpAddr> {
     socket.local_addr().ok().map(|own| own.ip())
 }
 
+/// Refuses an address at which other hosts' overlays cannot reach this one.
+pub(crate) fn check_for_overlays(address: IpAddr) -> Result<()> {
+    match address.to_canonical() {
+        IpAddr::V4(own) if !own.is_multicast() && !own.is_broadcast() => Ok(()),
+        _ => Err(NodeError::BadRequest(format!(
+            "overlay networks cannot use {address}: they need an IPv4 address of this host, so give one with \
+             --advertise-addr or --data-path-addr"
+        ))),
+    }
+}
+
 pub(crate) fn data_path(given: &str) -> Result<Option<IpAddr>> {
     if given.is_empty() { Ok(None) } else { specified(split(given)?.0, "data path").map(Some) }
 }

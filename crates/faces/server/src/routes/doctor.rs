@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
 use futures_util::future::join_all;
+use skep_control::doctor::ProbedHost;
 use skep_model::doctor::{Diagnosis, Finding, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
@@ -45,16 +46,26 @@ async fn probe(State(state): State<ServerState>, Json(request): Json<ProbeReques
 }
 
 async fn doctor(State(state): State<ServerState>) -> Result<Json<Diagnosis>> {
-    let requests = state.node().doctor_requests()?;
+    let asked = ask_all(&state, state.node().doctor_requests()?).await;
+    Ok(Json(state.node().doctor_diagnosis(&asked)?))
+}
+
+/// Refuses a value of `network.encryption` with which hosts would no longer reach each other.
+pub(super) async fn check_encryption(state: &ServerState, value: &str) -> Result<()> {
+    let asked = ask_all(state, state.node().encryption_requests(value)?).await;
+    Ok(state.node().check_encryption(&asked)?)
+}
+
+async fn ask_all(state: &ServerState, requests: Vec<(ProbedHost, ProbeRequest)>) -> Vec<ProbedHost> {
     let (mut asked, requests): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
     // Connect to all hosts before the first request is sent: every host must be there to receive the others' packets.
-    let connections = join_all(asked.iter().map(|host| remote::connect(&state, &host.node_id))).await;
+    let connections = join_all(asked.iter().map(|host| remote::connect(state, &host.node_id))).await;
     let answers =
         join_all(connections.into_iter().zip(&requests).map(|(connection, request)| ask(connection, request))).await;
     for (host, answer) in asked.iter_mut().zip(answers) {
         host.answer = answer.map_err(|error| error.message);
     }
-    Ok(Json(state.node().doctor_diagnosis(&asked)?))
+    asked
 }
 
 /// Returns the host's report, and the time by which its clock is ahead of ours.

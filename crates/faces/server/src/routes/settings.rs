@@ -38,7 +38,10 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<Setting>>> {
 }
 
 /// Null restores a default.
-async fn update(door: Door, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
+async fn update(State(state): State<ServerState>, door: Door, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
+    if let Some(Some(value)) = changes.get(settings::NETWORK_ENCRYPTION.key) {
+        super::doctor::check_encryption(&state, value).await?;
+    }
     door.write(Intent::UpdateSettings(changes)).await.map(drop)
 }
 

@@ -1,6 +1,7 @@
 //! Updates the settings of the dashboard, single sign-on, metrics, alerts and failover.
 
 mod anywhere;
+mod encryption;
 mod kubernetes;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,14 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
     crate::ports::check_kubernetes_port(request.view, &settings).map_err(Denied::BadRequest)?;
     let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(" ");
     let stored = request.view.put(Resource::new(ONLY, settings.clone()));
-    let admitted = anywhere::follow(request, &settings, request.admit_as("settings.update", keys, vec![stored]))?;
+    let admitted = anywhere::follow(
+        request,
+        &settings,
+        request.admit_as(
+            "settings.update",
+            keys,
+            [stored].into_iter().chain(encryption::follow(request, &settings)).collect(),
+        ),
+    )?;
     kubernetes::follow(request, &settings, admitted)
 }

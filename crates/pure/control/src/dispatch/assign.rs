@@ -6,6 +6,7 @@ use std::sync::Arc;
 use skep_model::Labels;
 use skep_model::anywhere::{HOSTS_VNI, TunnelHost, TunnelKeys};
 use skep_model::assignment::{AssignmentSet, NodeRecord};
+use skep_model::encryption::OverlayEncryption;
 use skep_model::node::{Node, NodeState};
 use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, Service};
@@ -104,6 +105,7 @@ impl<'a> Assigner<'a> {
         self.pod_inputs.add(self.view, node_id, &mut set);
         self.add_routes(node_id, &mut set);
         self.add_nodes(node_id, &mut set);
+        crate::encryption::apply(self.view, &mut set);
         set
     }
 
@@ -317,7 +319,9 @@ impl Affected {
                 }
             }
             Object::Network(..) | Object::Secret(..) | Object::Config(..) => *self = Self::Everybody,
-            Object::Resource(..) if event.is_about::<TunnelKeys>() => *self = Self::Everybody,
+            Object::Resource(..) if event.is_about::<TunnelKeys>() || event.is_about::<OverlayEncryption>() => {
+                *self = Self::Everybody
+            }
             Object::Resource(..) if Routing::depends_on(event) || proxy_secrets::depend_on(event) => {
                 *self = Self::Everybody;
             }

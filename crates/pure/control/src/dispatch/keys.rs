@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use skep_model::anywhere::TunnelKeys;
+use skep_model::encryption::OverlayEncryption;
 use skep_model::network::NetworkKeys;
 use skep_model::resource::{ONLY, Resource};
 use skep_model::secret::SecretBytes;
@@ -25,6 +26,13 @@ pub fn rotate_tunnel_keys(view: &View, now: Timestamp, new_key: impl FnOnce() ->
     let mut keys = crate::anywhere::keys(view).filter(|keys| is_due(keys, now))?.clone();
     keys.rotate(new_key(), now);
     Some(view.put(Resource::new(ONLY, TunnelKeys(keys))))
+}
+
+/// The same for `network.encryption`.
+pub fn rotate_overlay_keys(view: &View, now: Timestamp, new_key: impl FnOnce() -> SecretBytes) -> Option<Change> {
+    let mut encryption = crate::encryption::in_force(view).filter(|encryption| is_due(&encryption.keys, now))?.clone();
+    encryption.keys.rotate(new_key(), now);
+    Some(view.put(Resource::new(ONLY, encryption)))
 }
 
 fn is_due(keys: &NetworkKeys, now: Timestamp) -> bool {

@@ -22,7 +22,7 @@ pub use assign::{Affected, Assigner, assignments};
 pub use balancers::Balancers;
 pub use clock::LiveClock;
 pub(crate) use guards::can_tell_isolation;
-pub use keys::{KEY_HURRY, KEY_LIFE, due_keys, rotate_tunnel_keys};
+pub use keys::{KEY_HURRY, KEY_LIFE, due_keys, rotate_overlay_keys, rotate_tunnel_keys};
 pub use liveness::{CHECK_PERIOD, Gossip, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD, PortProbe, RECONNECT};
 pub use pace::Pace;
 pub use sessions::{Confirmation, Due, Heard, Opening, Sessions, Tell, managers};

@@ -86,6 +86,10 @@ pub(crate) fn advice(view: &View, silent: &[Arc<Task>]) -> String {
                 "There is NAT in front of {hosts}. Run {TURN_ON}, or open the ports that `skep network doctor` names."
             )
         }
+        None if crate::encryption::in_force(view).is_some() => {
+            "Encrypted traffic between hosts has a UDP port of its own, usually 4790: `skep network doctor` tests it."
+                .to_owned()
+        }
         None if anywhere::is_on(view) => "`skep network doctor` shows the paths between the hosts.".to_owned(),
         None => {
             "A firewall may drop the overlay's UDP packets between the hosts. `skep network doctor` names the port."

@@ -61,7 +61,7 @@ impl Requirements {
         let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
         for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
             requirements.kernel.insert(kernel::VXLAN);
-            requirements.kernel.extend((spec.is_encrypted() || crate::anywhere::is_on(view)).then_some(kernel::TUN));
+            requirements.kernel.extend((spec.is_encrypted() || crate::encryption::is_on(view)).then_some(kernel::TUN));
         }
         Ok(requirements)
     }

@@ -9,6 +9,7 @@ use crate::automation::AutomationRecord;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, Protection, Recovery, ReleaseBackup, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
 use crate::data_set::DataSet;
+use crate::encryption::OverlayEncryption;
 use crate::images::HostImages;
 use crate::kubernetes::Document;
 use crate::kubernetes::WriteCount;
@@ -125,6 +126,7 @@ kinds! {
     "release-backup": spec ReleaseBackup, status (), format 3;
     "verdict": spec SiteVerdict, status (), format 3;
     "silence": spec Silence, status (), format 3;
+    "overlay-encryption": spec OverlayEncryption, status (), format 3;
 }
 
 impl crate::backup::TargetSlot {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use skep_model::anywhere::TunnelKeys;
+use skep_model::encryption::OverlayEncryption;
 use skep_model::error::RpcCode;
 use skep_model::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
 use skep_model::resource::{ONLY, Resource};
@@ -67,6 +68,10 @@ impl Entry {
         if let Some(mut keys) = self.view.get::<TunnelKeys>(ONLY).map(|stored| stored.spec.clone()) {
             keys.0.hurry();
             self.store_resource(Resource::new(ONLY, keys));
+        }
+        if let Some(mut encryption) = self.view.get::<OverlayEncryption>(ONLY).map(|stored| stored.spec.clone()) {
+            encryption.keys.hurry();
+            self.store_resource(Resource::new(ONLY, encryption));
         }
         let encrypted: Vec<_> = self.view.networks().filter(|n| n.keys.is_some()).cloned().collect();
         encrypted.into_iter().try_for_each(|network| self.with_keys(network, NetworkKeys::hurry))

@@ -9,7 +9,9 @@ use skep_cluster::message::RemoteManager;
 use skep_cluster::transport::{LiveTls, TlsMaterial};
 use skep_cluster::{NodeError, Result};
 use skep_model::cluster::{Cluster, DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
+use skep_model::network::NetworkKeys;
 use skep_model::node::{ManagerInfo, Role};
+use skep_model::secret::SecretBytes;
 use skep_model::{ClusterId, NodeId};
 use skep_store::Batch;
 
@@ -33,6 +35,7 @@ impl Inner {
         let advertise =
             address::advertise(&request.advertise_addr, self.config.default_advertise.as_deref(), listen_at)?;
         let data_path = address::data_path(&request.data_path_addr)?;
+        address::check_for_overlays(data_path.unwrap_or(advertise.ip()))?;
         if request.data_path_port != 0 && !(1024..=49151).contains(&request.data_path_port) {
             return Err(NodeError::Invalid(format!(
                 "Invalid data path port number: {}. Please use port number within the range 1024-49151",
@@ -106,6 +109,10 @@ impl Inner {
             });
             if self.config.format >= skep_store::Format::RESOURCES {
                 changes.push(skep_store::Change::Migrate);
+            }
+            if self.config.format >= skep_store::Format::THIRD {
+                let [current, next] = rand::random::<[[u8; 32]; 2]>().map(|key| SecretBytes(key.to_vec()));
+                changes.extend(skep_control::encryption::of_new_swarm(NetworkKeys::new(current, next, now())));
             }
             manager.propose(Batch::new(now(), changes).needing(self.config.format)).await?;
             state_files.save(&state)

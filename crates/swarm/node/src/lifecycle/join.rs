@@ -44,6 +44,12 @@ impl Inner {
         let listen_at = address::listen(&request.listen_addr)?;
         let data_path = address::data_path(&request.data_path_addr)?;
         let remotes = request.remote_addrs.iter().map(|text| address::remote(text)).collect::<Result<Vec<String>>>()?;
+        let own = match data_path {
+            None if request.advertise_addr.is_empty() => address::toward(&remotes[0]).await,
+            None => Some(address::advertise(&request.advertise_addr, None, listen_at)?.ip()),
+            given => given,
+        };
+        own.map_or(Ok(()), address::check_for_overlays)?;
         self.set(Membership::Joining);
         let enter = self.enter(&request, &token, listen_at, data_path, &remotes);
         let member = Box::pin(enter).await.map_err(|error| self.undo(error))?;

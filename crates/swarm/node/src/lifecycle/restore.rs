@@ -49,6 +49,7 @@ impl Inner {
         self.may_restore(&request)?;
         let listen = address::listen(&request.listen_addr)?;
         let advertise = address::advertise(&request.advertise_addr, self.config.default_advertise.as_deref(), listen)?;
+        address::check_for_overlays(address::data_path(&request.data_path_addr)?.unwrap_or(advertise.ip()))?;
         let key = request.key.clone();
         let opened = tokio::task::spawn_blocking(move || backup::open(&file, &key));
         let view = opened.await.map_err(|error| NodeError::Internal(error.to_string()))??;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use skep_cluster::gossip;
 use skep_cluster::message::Down;
 use skep_cluster::transport::HostsNetwork;
-use skep_control::dispatch::{due_keys, managers, rotate_tunnel_keys};
+use skep_control::dispatch::{due_keys, managers, rotate_overlay_keys, rotate_tunnel_keys};
 use skep_control::large_swarm::is_large;
 use skep_model::node::NodeState;
 use skep_store::Change;
@@ -68,6 +68,7 @@ impl State {
         let rotate = |(network_id, from)| Change::RotateNetworkKeys { network_id, from, next: new_network_key() };
         changes.extend(due_keys(&view, now()).into_iter().map(rotate));
         changes.extend(rotate_tunnel_keys(&view, now(), new_network_key));
+        changes.extend(rotate_overlay_keys(&view, now(), new_network_key));
         if !changes.is_empty() {
             let _ = self.inbox.send(Input::Changes(changes)).await;
         }

@@ -1,0 +1,27 @@
+//! Creates and removes the keys of all overlays together with the setting `network.encryption`.
+
+use skep_model::encryption::{ALWAYS, OFF, OverlayEncryption};
+use skep_model::network::NetworkKeys;
+use skep_model::resource::{ONLY, Resource};
+use skep_model::secret::SecretBytes;
+use skep_model::settings::{NETWORK_ENCRYPTION, Settings};
+use skep_store::Change;
+
+use crate::request::Request;
+
+pub(super) fn follow(request: &Request<'_>, settings: &Settings) -> Option<Change> {
+    let view = request.view;
+    let is_always = match settings.text(NETWORK_ENCRYPTION) {
+        OFF => return view.delete::<OverlayEncryption>(ONLY),
+        value => value == ALWAYS,
+    };
+    let keys = match view.get::<OverlayEncryption>(ONLY) {
+        Some(stored) if stored.spec.is_always == is_always => return None,
+        Some(stored) => stored.spec.keys.clone(),
+        None => {
+            let [current, next] = request.facts.keys.map(|key| SecretBytes(key.to_vec()));
+            NetworkKeys::new(current, next, request.facts.now)
+        }
+    };
+    Some(view.put(Resource::new(ONLY, OverlayEncryption { keys, is_always })))
+}
