@@ -7,6 +7,7 @@ use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
 use serde::Serialize;
 use skep_api::account::{Account, AccountUpdate, CreatedToken, NewAccount, NewToken, Token};
+use skep_api::session::SessionRow;
 use skep_model::access::{Role, check_name};
 
 use crate::api::{Api, decode, escaped};
@@ -14,6 +15,7 @@ use crate::format::List;
 use crate::settings::{announce_dashboard, dashboard_url};
 use crate::{complete, time};
 
+const SESSIONS: &str = "/skep/sessions";
 const ACCOUNTS: &str = "/skep/accounts";
 pub(crate) const TOKENS: &str = "/skep/tokens";
 pub(crate) const ROLE_HELP: &str = "read-only, operator:STACK[,STACK] or admin";
@@ -44,6 +46,18 @@ pub enum AccountCommand {
         /// Take a new password from standard input
         #[arg(long)]
         password_stdin: bool,
+    },
+    /// Remove an account's second factor after a lost device; its user sets one up in the dashboard, under Profile
+    ResetSecondFactor {
+        #[arg(add = complete::names(ACCOUNTS, |account: Account| account.name))]
+        name: String,
+    },
+    /// List the sessions of the dashboard
+    Sessions(List),
+    /// End sessions: all of an account, or one by its id
+    SignOut {
+        #[arg(required = true, value_name = "ACCOUNT|ID", add = complete::names(ACCOUNTS, |account: Account| account.name))]
+        names: Vec<String>,
     },
     /// Remove accounts; without any the dashboard is off
     #[command(visible_alias = "remove")]
@@ -88,6 +102,8 @@ struct Row<T> {
     created: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    second_factor: Option<String>,
 }
 
 pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Result<()> {
@@ -100,14 +116,41 @@ pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Resul
             announce_dashboard(api).await;
         }
         AccountCommand::Ls(list) => {
-            let row = |item: Account| Row { created: time::relative(&item.created_at), expires: None, item };
-            list.print(&["Name", "Role", "Created"], api.get::<Vec<_>>(ACCOUNTS).await?.into_iter().map(row))?;
+            let row = |item: Account| Row {
+                created: time::relative(&item.created_at),
+                expires: None,
+                second_factor: Some(
+                    item.recovery_codes.map_or("no".to_owned(), |left| format!("yes, {left} recovery codes")),
+                ),
+                item,
+            };
+            list.print(
+                &["Name", "Role", "Created", "SecondFactor"],
+                api.get::<Vec<_>>(ACCOUNTS).await?.into_iter().map(row),
+            )?;
         }
         AccountCommand::Update { name, role, password, password_stdin } => {
             let password = (password || password_stdin).then(|| read_password(password_stdin)).transpose()?;
             api.post(&format!("{ACCOUNTS}/{}", escaped(&name)), &AccountUpdate { role, password }).await?;
             println!("{name}");
         }
+        AccountCommand::ResetSecondFactor { name } => {
+            api.call("DELETE", &format!("{ACCOUNTS}/{}/second-factor", escaped(&name)), Vec::new()).await?;
+            println!("{name}");
+        }
+        AccountCommand::Sessions(list) => {
+            let row = |item: SessionRow| Row {
+                created: time::relative(&item.created_at),
+                expires: Some(time::relative(&item.expires_at)),
+                second_factor: None,
+                item,
+            };
+            list.print(
+                &["ID", "User", "Address", "Created", "Expires", "Browser"],
+                api.get::<Vec<_>>(SESSIONS).await?.into_iter().map(row),
+            )?;
+        }
+        AccountCommand::SignOut { names } => api.remove(SESSIONS, &names).await?,
         AccountCommand::Rm { names } => api.remove(ACCOUNTS, &names).await?,
     }
     Ok(())
@@ -128,6 +171,7 @@ pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()
             let row = |item: Token| Row {
                 created: time::relative(&item.created_at),
                 expires: Some(time::relative(&item.expires_at)),
+                second_factor: None,
                 item,
             };
             list.print(&["Name", "Role", "Created", "Expires"], api.get::<Vec<_>>(TOKENS).await?.into_iter().map(row))

@@ -110,6 +110,12 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::PutResource(resource) => resources::put(request, resource),
         Intent::RemoveResource(key) => resources::remove(request, key),
         Intent::EndSession => sessions::end(request),
+        Intent::EndSessions { reference } => sessions::end_named(request, reference),
+        Intent::RecordSession { id, session } => Ok(sessions::record(request, id, session)),
+        Intent::StoreSecondFactor { name, verified, factor } => {
+            sessions::store_second_factor(request, name, verified, factor)
+        }
+        Intent::ResetSecondFactor { name } => accounts::reset_second_factor(request, name),
         Intent::ChangePassword { verified_hash, new_hash } => {
             sessions::change_password(request, verified_hash, new_hash)
         }
@@ -122,7 +128,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
 /// An intent that is not named here needs an admin.
 fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
     match intent {
-        Intent::EndSession | Intent::ChangePassword { .. } => Ok(()),
+        Intent::EndSession | Intent::EndSessions { .. } | Intent::ChangePassword { .. } => Ok(()),
         // The rules of these kinds check the stack.
         Intent::CreateService { .. }
         | Intent::UpdateService { .. }

@@ -30,6 +30,11 @@ impl Caller {
         self.session.as_ref().ok_or_else(|| Denied::BadRequest("the request has no session".into()))
     }
 
+    /// Whether the caller may list and end the sessions of this user.
+    pub fn manages_sessions_of(&self, user: &str) -> bool {
+        self.role == Role::Admin || self.session.as_ref().is_some_and(|session| session.user == user)
+    }
+
     /// Returns the name of the account that the caller has signed in to.
     pub fn own_account(&self) -> Result<&str, Denied> {
         let session = self.own_session()?;

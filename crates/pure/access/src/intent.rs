@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::access::Role;
+use skep_model::access::{Account, OpenSession, Role, SecondFactor};
 use skep_model::backup::{Target, TargetSlot};
 use skep_model::cluster::ClusterSpec;
 use skep_model::network::NetworkSpec;
@@ -117,6 +117,11 @@ pub enum Intent {
 
     /// Signs the caller out.
     EndSession,
+/// Ends the sessions of a user, or the one with this id.
+EndSessions { reference: String },
+RecordSession { id: String, session: Box<OpenSession> },
+StoreSecondFactor { name: String, verified: Box<Account>, factor: SecondFactor },
+ResetSecondFactor { name: String },
     /// Sets the caller's own password. The caller has proved to know the password of `verified_hash`.
     ChangePassword { verified_hash: String, new_hash: String },
 

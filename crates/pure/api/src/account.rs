@@ -11,6 +11,9 @@ pub struct Account {
     pub role: Role,
     /// RFC 3339.
     pub created_at: String,
+    /// The number of recovery codes that are left; absent without a second factor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_codes: Option<usize>,
 }
 
 #[derive(Serialize, Deserialize)]

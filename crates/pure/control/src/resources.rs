@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use skep_model::access::EndedSession;
+use skep_model::access::{EndedSession, OpenSession};
 use skep_model::alerts::Silence;
 
 use crate::dirty::Dirty;
@@ -21,12 +21,16 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
     }
 }
 
-/// Removes the record of a sign-out once its cookie has expired.
+/// Removes the records of a session once its cookie has expired.
 fn forget_ended_sessions(plan: &mut Plan) {
     let view = plan.view().clone();
     let now = plan.now();
     let expired = view.all::<EndedSession>().filter(|ended| ended.spec.0.plus(CLOCK_MARGIN) <= now);
-    for removal in expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)) {
+    let over = view
+        .all::<OpenSession>()
+        .filter(|open| open.spec.ends <= now)
+        .filter_map(|open| view.delete::<OpenSession>(open.name));
+    for removal in expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)).chain(over) {
         plan.push(removal);
     }
 }

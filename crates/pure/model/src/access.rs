@@ -84,6 +84,43 @@ pub struct Account {
     /// Argon2id, as a PHC string.
     pub password_hash: String,
     pub created_at: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_factor: Option<SecondFactor>,
+    /// Time at which all its sessions were last ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_out_at: Option<Timestamp>,
+}
+
+/// One-time codes (RFC 6238), and recovery codes for a lost device.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecondFactor {
+    /// The key that the user's app has, too, in base32.
+    pub key: String,
+    /// The period of the last code that was used. No code counts twice.
+    pub last_step: u64,
+    /// SHA-256 of each recovery code that is left, in hex.
+    pub recovery_digests: BTreeSet<String>,
+}
+
+impl fmt::Debug for SecondFactor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecondFactor")
+    }
+}
+
+/// The record by which a session is listed. It is named after the session's id. A session is valid without it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenSession {
+    pub user: String,
+    /// The role that single sign-on gave; `None` for an account.
+    pub oidc_role: Option<Role>,
+    pub address: String,
+    /// The browser's `User-Agent`, up to 200 characters.
+    pub browser: String,
+    pub began: Timestamp,
+    pub ends: Timestamp,
+    /// Digest of the key that signed the session. With another key, as after a new password, it has ended.
+    pub key_digest: String,
 }
 
 /// A program's access to the API.

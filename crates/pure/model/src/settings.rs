@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::Role;
+use crate::access::{Account, Role};
 use crate::error::{Invalid, invalid};
 use crate::settings::NETWORK_ENCRYPTION;
 use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
@@ -49,6 +49,7 @@ settings! {
     DASHBOARD_PORT: "dashboard.port", "443", Kind::Number(u16::MAX), "HTTPS port on every host";
     DASHBOARD_DOMAIN: "dashboard.domain", "", Kind::Domain, "Name of the managers that gets a certificate";
     DASHBOARD_SESSION: "dashboard.session", "12h", Kind::Duration, "Time after which a session ends";
+    SECOND_FACTOR: "dashboard.second-factor", "optional", Kind::OneOf(&["optional", "admins", "all"]), "Accounts that need one-time codes: optional, admins or all";
     OIDC_ISSUER: "oidc.issuer", "", Kind::Url(&["https"]), "URL of the OpenID Connect provider";
     OIDC_CLIENT_ID: "oidc.client-id", "skep", Kind::Text, "Client id at the provider";
     OIDC_CLIENT_SECRET: "oidc.client-secret", "", Kind::Password, "Client secret; none for a public client";
@@ -86,6 +87,7 @@ pub const ALERT_CHANNELS: [&Setting; 7] =
 /// The settings that a leader of release 0.2.0 would ignore.
 pub const OF_THIRD_FORMAT: &[&Setting] = &[
     NETWORK_ENCRYPTION,
+    SECOND_FACTOR,
     ALERTS_SLACK,
     ALERTS_DISCORD,
     ALERTS_TELEGRAM,
@@ -151,6 +153,12 @@ impl Settings {
             _ if setting.key == TRUSTED_CA.key => "(set)",
             (text, _) => text,
         }
+    }
+
+    /// Whether the account must get a second factor before it can have a session.
+    pub fn misses_second_factor(&self, account: &Account) -> bool {
+        account.second_factor.is_none()
+            && matches!((self.text(SECOND_FACTOR), &account.role), ("all", _) | ("admins", Role::Admin))
     }
 
     /// The role of somebody who has these values in the claim [`OIDC_CLAIM`].

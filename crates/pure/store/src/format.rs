@@ -92,6 +92,8 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("BackupRun.accepts_smaller", Needs::of_managers(Format::THIRD)),
         ("BackupRun.is_extra", Needs::of_managers(Format::THIRD)),
         ("BackupRun.slot", Needs::of_managers(Format::THIRD)),
+        ("Account.second_factor", Needs::of_managers(Format::THIRD)),
+        ("Account.signed_out_at", Needs::of_managers(Format::THIRD)),
         ("Batch.worker_format", Needs::of_managers(Format(2))),
         ("Blob.version", Needs::of_managers(Format(2))),
         ("Change::AttachTask", Needs::of_all(Format(2))),

@@ -20,7 +20,7 @@ const csrf = () => localStorage.getItem("csrf") ?? "";
 export const withSession = (path) => `${path}&csrf=${csrf()}`;
 
 /**
- * Throws the daemon's message if the request fails.
+ * Throws the daemon's message if the request fails, with the status as its cause.
  * @param {string} path
  * @param {RequestInit} [options]
  */
@@ -36,8 +36,7 @@ export async function send(path, options) {
   throw new Error(
     message === "page not found"
       ? "The node's skep is too old for this."
-      : String(message).replace(/^rpc error: .*? desc = /, ""),
-  );
+      : String(message).replace(/^rpc error: .*? desc = /, ""), { cause: response.status });
 }
 
 /** @param {Response} response */

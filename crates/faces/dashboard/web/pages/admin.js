@@ -25,14 +25,15 @@ function roleField(defaultValue = "") {
 export function Accounts() {
   const fields = [field("Name"), roleField(), field("Password", NEW_PASSWORD)];
   /** @param {Json} account */
-  const actions = ({ Name, Role }) => [
+  const actions = ({ Name, Role, RecoveryCodes }) => [
     action(
       "Change",
       Name,
       [roleField(Role), field("Password", { ...NEW_PASSWORD, required: false, placeholder: "unchanged" })],
       (it) => post(url`/skep/accounts/${Name}`, { Role: it.Role, Password: it.Password || null }),
     ),
-    action("Remove", Name, "Its sessions end. Without any account the dashboard is off.", () =>
+    RecoveryCodes !== undefined && action("Reset", `the second factor of ${Name}`, "Its sessions end, and its password alone signs in.", () => remove(url`/skep/accounts/${Name}/second-factor`)),
+action("Remove", Name, "Its sessions end. Without any account the dashboard is off.", () =>
       remove(url`/skep/accounts/${Name}`),
     ),
   ];
@@ -41,7 +42,7 @@ export function Accounts() {
       "Accounts",
       action("Create", "an account", fields, (values) => post("/skep/accounts", values)),
     ),
-    table("accounts", useGet("/skep/accounts", swarm.Index), COLUMNS, actions),
+    table("accounts", useGet("/skep/accounts", swarm.Index), [...COLUMNS, ["Second factor", (it) => (it.RecoveryCodes === undefined ? "no" : "yes")]], actions),
   ];
 }
 

@@ -4,15 +4,20 @@ import { forgetUser, get, identify, messageOf, post, user } from "../lib/api.js"
 import { html, toValue } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { button, failure, heading } from "../parts/basics.js";
-import { action, Form, field } from "../parts/dialog.js";
+import { action, ask, Form, field, reviewButton } from "../parts/dialog.js";
+import { codeField, enrolmentFields, Sessions, showRecoveryCodes } from "../parts/second-factor.js";
 
 export const NEW_PASSWORD = { type: "password", minLength: 10, autocomplete: "new-password" };
+const NEEDS_CODE = 401;
+const NEEDS_ENROLMENT = 428;
 const PASSWORD = { type: "password", autocomplete: "current-password" };
 
 /** @type {(path: string, body: Json) => Promise<void>} */
 async function signIn(path, body) {
-  localStorage.setItem("csrf", (await post(path, body)).CSRF);
-  await identify();
+  const { CSRF, RecoveryCodes } = await post(path, body);
+localStorage.setItem("csrf", CSRF);
+await identify();
+if (RecoveryCodes) showRecoveryCodes(RecoveryCodes);
 }
 
 async function goToProvider() {
@@ -37,13 +42,20 @@ export async function resume() {
 /** @param {{ problem: string }} props */
 export function SignIn({ problem }) {
   const [error, setError] = useState(problem);
-  const hasOidc = useGet("/skep/sign-in").data?.OIDC;
+  const [more, setMore] = useState(/** @type {Content} */ (null));
+/** @param {Json} values */
+const submit = (values) => signIn("/skep/sign-in", values).catch(async (refusal) => {
+if (refusal.cause === NEEDS_CODE) setMore(codeField());
+else if (refusal.cause === NEEDS_ENROLMENT) setMore(await enrolmentFields(values.Name));
+else throw refusal;
+});
+const hasOidc = useGet("/skep/sign-in").data?.OIDC;
   const oidc = hasOidc && button("Single sign-on", () => goToProvider().catch((it) => setError(messageOf(it))));
   return html`
     <main class="card sign-in">
       <div class="row"><img src="/assets/icon.svg" alt="" width="32" /><h1>Sign in to skep</h1></div>
-      <${Form} verb="Sign in" run=${signIn.bind(null, "/skep/sign-in")} beside=${oidc}>
-        ${field("Name", { autocomplete: "username", autofocus: true })} ${field("Password", PASSWORD)}
+      <${Form} verb="Sign in" run=${submit} beside=${oidc}>
+        ${field("Name", { autocomplete: "username", autofocus: true })} ${field("Password", PASSWORD)} ${more}
       <//>
       ${failure(error)}
     </main>`;
@@ -62,6 +74,18 @@ export function applyTheme(theme = localStorage.getItem("theme") ?? "") {
   document.documentElement.style.colorScheme = theme;
 }
 
+function SecondFactor() {
+const left = useGet("/skep/session").data?.RecoveryCodes;
+const isOn = left !== undefined;
+const verb = isOn ? "Replace" : "Set up";
+const Name = user.Name.slice("account ".length);
+const open = async () => ask({ title: `${verb} your second factor`, verb,
+body: [field("Password", PASSWORD), isOn && codeField(), await enrolmentFields(Name), "Your other sessions end."],
+run: (values) => signIn("/skep/sign-in", { ...values, Name }) });
+const state = isOn ? `on, with ${left} recovery codes left` : "off";
+return html`<p>Second factor: ${state}. ${reviewButton(verb, open, "your second factor")}</p>`;
+}
+
 export function Profile() {
   const fields = [field("Current", PASSWORD), field("New", NEW_PASSWORD), "All your sessions end."];
   const password = action("Change", "your password", fields, (values) => post("/skep/session/password", values));
@@ -69,7 +93,7 @@ export function Profile() {
     ${heading("Profile", button("Sign out", signOut))}
     <div class="card stack">
       <p>You are ${user.Name}, with the role ${user.Role}.</p>
-      ${user.Name.startsWith("account ") && html`<p>Password: ${password}</p>`}
+      ${user.Name.startsWith("account ") && html`<p>Password: ${password}</p><${SecondFactor} />`}
       <label class="row">
         Theme:
         <select value=${localStorage.getItem("theme")} onChange=${toValue(applyTheme)}>
@@ -78,5 +102,6 @@ export function Profile() {
       </label>
       <p><kbd>Ctrl K</kbd> or <kbd>⌘ K</kbd> searches everything. <kbd>/</kbd> goes to the filter of a list or log.</p>
       <p><a href="/assets/vendor/LICENSES.txt">Licences of this page's libraries</a></p>
-    </div>`;
+    </div>
+    <${Sessions} />`;
 }

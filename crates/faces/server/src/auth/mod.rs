@@ -3,6 +3,7 @@
 mod caller;
 pub(crate) mod oidc;
 pub(crate) mod password;
+pub(crate) mod second_factor;
 pub(crate) mod session;
 pub(crate) mod token;
 

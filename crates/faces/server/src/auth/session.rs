@@ -1,4 +1,4 @@
-//! Sessions of the dashboard. They are signed and not stored, so they are valid on every manager, and one can sign in
+//! Sessions of the dashboard. They are signed, so they are valid on every manager, and one can sign in
 //! while the swarm has no leader.
 //!
 //! A session has two halves, and every request needs both. Scripts cannot read the cookie. Other sites, and services on
@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::access::{Account, EndedSession, Role, SessionKey};
+use skep_model::access::{Account, EndedSession, OpenSession, Role, SessionKey};
 use skep_model::resource::ONLY;
 use skep_model::settings::{
     DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_EMAIL_DOMAINS, OIDC_ISSUER, OIDC_ROLES,
@@ -31,14 +31,19 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Returns the header that sets the cookie, and the CSRF token.
-    pub(crate) fn begin(view: &View, user: &str, oidc_role: Option<Role>, now: Timestamp) -> Option<(String, String)> {
+    /// Also returns the header that sets the cookie, and the CSRF token.
+    pub(crate) fn begin(
+        view: &View,
+        user: &str,
+        oidc_role: Option<Role>,
+        now: Timestamp,
+    ) -> Option<(Self, String, String)> {
         let (csrf, length) = (token::random(), view.settings().duration(DASHBOARD_SESSION));
         let session = Self { id: token::digest(&csrf), user: user.to_owned(), oidc_role, ends: now.plus(length) };
         let text = BASE64.encode(serde_json::to_vec(&session).ok()?);
         let signature = BASE64.encode(hmac::sign(&session.key_and_role(view)?.0, text.as_bytes()));
         let attributes = format!("Path=/; Max-Age={}; Secure; HttpOnly; SameSite=Strict", length.as_secs());
-        Some((format!("{COOKIE}={text}.{signature}; {attributes}"), csrf))
+        Some((session, format!("{COOKIE}={text}.{signature}; {attributes}"), csrf))
     }
 
     pub(super) fn verify(view: &View, cookie: &str, csrf: &str, now: Timestamp) -> Option<(Self, Role)> {
@@ -50,12 +55,30 @@ impl Session {
         (is_open && session.id == token::digest(csrf)).then_some((session, role))
     }
 
-    /// The key depends on the password, or on the settings of single sign-on, so that changing them ends the session.
+    /// Whether a listed session is still valid.
+    pub(crate) fn is_open(view: &View, id: &str, open: &OpenSession, now: Timestamp) -> bool {
+        let session =
+            Self { id: id.to_owned(), user: open.user.clone(), oidc_role: open.oidc_role.clone(), ends: open.ends };
+        now < open.ends
+            && view.get::<EndedSession>(id).is_none()
+            && session.key_digest(view).as_ref() == Some(&open.key_digest)
+    }
+
+    pub(crate) fn key_digest(&self, view: &View) -> Option<String> {
+        Some(BASE64.encode(hmac::sign(&self.key_and_role(view)?.0, b"")))
+    }
+
+    /// The key depends on both factors, or on the settings of single sign-on, so that changing them ends the session.
     fn key_and_role(&self, view: &View) -> Option<(hmac::Key, Role)> {
         let (basis, role) = match &self.oidc_role {
             None => {
                 let account = view.get::<Account>(&self.user)?.spec;
-                (account.password_hash.clone(), account.role.clone())
+                if view.settings().misses_second_factor(account) {
+                    return None;
+                }
+                let factor = account.second_factor.as_ref().map_or("", |factor| &factor.key);
+                let signed_out = account.signed_out_at.map_or_else(String::new, |at| at.0.to_string());
+                (format!("{}{factor}{signed_out}", account.password_hash), account.role.clone())
             }
             Some(role) => {
                 let settings = view.settings();

@@ -34,6 +34,9 @@ pub(crate) fn routes() -> Vec<Route> {
         delete("/skep/accounts/{name}", Need::Admin, remove_account)
             .unaudited()
             .manual(doc("Removes an account, and ends its sessions.").status(204)),
+        delete("/skep/accounts/{name}/second-factor", Need::Admin, reset_second_factor)
+            .unaudited()
+            .manual(doc("Removes an account's second factor, and ends its sessions.").status(204)),
         get("/skep/tokens", Need::Admin, list_tokens)
             .unaudited()
             .manual(doc("Lists the tokens.").returns::<Vec<api::Token>>()),
@@ -57,6 +60,7 @@ async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api:
         name: name.to_owned(),
         role: account.role.clone(),
         created_at: account.created_at.to_string(),
+        recovery_codes: account.second_factor.as_ref().map(|factor| factor.recovery_digests.len()),
     };
     Ok(Json(state.node().view()?.all::<Account>().map(row).collect()))
 }
@@ -78,6 +82,10 @@ async fn update_account(door: Door, Path(name): Path<String>, OwnJson(update): O
 async fn remove_account(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
     door.write(Intent::RemoveResource(ResourceKey::of::<Account>(&name))).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn reset_second_factor(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::ResetSecondFactor { name }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::Token>>> {

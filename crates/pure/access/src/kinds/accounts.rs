@@ -14,8 +14,13 @@ use crate::request::Request;
 pub(crate) fn create(request: &Request<'_>, name: &str, role: &Role, password_hash: &str) -> Result<Admitted> {
     let view = request.view;
     check_new::<Account>(view, name)?;
-    let account =
-        Account { role: role.clone(), password_hash: password_hash.to_owned(), created_at: request.facts.now };
+    let account = Account {
+        role: role.clone(),
+        password_hash: password_hash.to_owned(),
+        created_at: request.facts.now,
+        second_factor: None,
+        signed_out_at: None,
+    };
     let mut changes = vec![view.put(Resource::new(name, account))];
     if view.get::<SessionKey>(ONLY).is_none() {
         let key = request.facts.keys[0].iter().map(|byte| format!("{byte:02x}")).collect();
@@ -35,10 +40,17 @@ pub(crate) fn update(
     let account = Account {
         role: role.clone(),
         password_hash: password_hash.unwrap_or(&present.password_hash).to_owned(),
-        created_at: present.created_at,
+        ..present.clone()
     };
     let action = if password_hash.is_some() { "account.password" } else { "account.update" };
     Ok(request.admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))]))
+}
+
+/// Also ends the account's sessions, which may be on the lost device.
+pub(crate) fn reset_second_factor(request: &Request<'_>, name: &str) -> Result<Admitted> {
+    let present = request.view.get::<Account>(name).ok_or_else(|| not_found::<Account>(name))?.spec;
+    let account = Account { second_factor: None, signed_out_at: Some(request.facts.now), ..present.clone() };
+    Ok(request.admit_as("account.reset-second-factor", name, vec![request.view.put(Resource::new(name, account))]))
 }
 
 pub(crate) fn create_token(

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Account, EndedSession, SessionKey, Token};
+use crate::access::{Account, EndedSession, OpenSession, SessionKey, Token};
 use crate::alerts::{SentAlerts, Silence};
 use crate::anywhere::TunnelKeys;
 use crate::automation::AutomationRecord;
@@ -126,6 +126,7 @@ kinds! {
     "release-backup": spec ReleaseBackup, status (), format 3;
     "verdict": spec SiteVerdict, status (), format 3;
     "silence": spec Silence, status (), format 3;
+    "open-session": spec OpenSession, status (), format 3;
     "overlay-encryption": spec OverlayEncryption, status (), format 3;
 }
 

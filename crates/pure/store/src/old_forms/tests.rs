@@ -128,7 +128,13 @@ fn the_conversion_keeps_a_record_that_it_cannot_read() {
 #[test]
 fn older_managers_get_records_as_they_write_them() {
     let store = new_swarm();
-    let account = Account { role: Role::Admin, password_hash: "hash".into(), created_at: Timestamp(5) };
+    let account = Account {
+        role: Role::Admin,
+        password_hash: "hash".into(),
+        created_at: Timestamp(5),
+        second_factor: None,
+        signed_out_at: None,
+    };
     let batch = stored_form(&store, vec![store.read().put(Resource::new("ada", account))]);
     let [Change::CreateSecret(secret)] = &batch.changes[..] else { panic!("{batch:?}") };
     assert_eq!(secret.name, "skep:account:ada");
