@@ -17,6 +17,7 @@ mod consent;
 mod context;
 mod credentials;
 mod disk;
+mod exposure;
 mod format;
 mod kubeconfig;
 mod log_stream;
@@ -51,6 +52,7 @@ use clap::{Args, Subcommand};
 use api::Api;
 pub use api::escaped;
 use context::Daemon;
+pub use exposure::SwarmDoctor;
 pub use format::Format;
 
 /// A group of commands, with the flags that choose the daemon.

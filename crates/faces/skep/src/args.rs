@@ -35,13 +35,15 @@ pub(crate) enum Command {
     Lab(LabCommand),
     #[command(flatten)]
     Client(skep_cli::Command),
-    /// Check this host: report what will not work and what to do; needs no running daemon
+    /// Check what will not work on this host, also without a daemon; or with --swarm, what the swarm exposes
     Doctor {
         #[command(flatten)]
         format: Format,
         /// Directory of images and containers, which need not exist yet
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", conflicts_with = "swarm")]
         data_root: Option<PathBuf>,
+        #[command(flatten)]
+        of_swarm: skep_cli::SwarmDoctor,
     },
     /// Stop this host's containers and remove skep's networks, firewall rules and mounts, before uninstalling skep
     ///

@@ -81,7 +81,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),
         Command::BenchWorkers(flags) => daemon::raise_open_files_limit().and_then(|_| bench_workers::run(&flags)),
         Command::BenchNetwork(command) => bench_network::run(&command),
-        Command::Doctor { format, data_root } => doctor::run(data_root.as_deref(), &format),
+        Command::Doctor { format, data_root, of_swarm } => {
+            of_swarm.run(&format)?.map_or_else(|| doctor::run(data_root.as_deref(), &format), Ok)
+        }
         Command::Teardown(flags) => daemon::teardown::run(*flags),
         Command::Manual { folder } => manual::write(&folder),
         Command::Completion { shell } => print_completion(shell),

@@ -117,3 +117,15 @@ pub struct Finding {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub advice: String,
 }
+
+/// A way in that `skep doctor --swarm` has found.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Exposure {
+    /// `database`, `clear text`, `socket`, `privileged`, `second factor` or `token`.
+    pub check: String,
+    /// The service, account or token; `swarm` for the whole.
+    pub subject: String,
+    pub says: String,
+    pub advice: String,
+}

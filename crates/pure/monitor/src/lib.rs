@@ -9,6 +9,7 @@ pub mod alerts;
 pub mod automation;
 pub mod backups;
 pub mod blobs;
+pub mod exposure;
 mod health;
 mod history;
 pub mod leaderless;

@@ -1,4 +1,4 @@
-// Accounts, tokens and settings.
+// Accounts, tokens, settings, and what the swarm exposes.
 import { post, remove } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
@@ -67,6 +67,15 @@ export function Tokens() {
       ({ Name }) => action("Remove", Name, "Its streams end, too.", () => remove(url`/skep/tokens/${Name}`)),
     ),
   ];
+}
+
+export function Exposure() {
+/** @type {{ data?: Json[], error?: string }} */
+const { data, error } = useGet("/skep/exposure", swarm.Index);
+const rows = data?.map(({ Check, Subject, Says, Advice }) => html`<li><div><b>${Check}: ${Subject}</b><p>${Says}</p><p class="dim">${Advice}</p></div></li>`);
+const none = empty("Check", "Nothing exposed was found.", "Firewalls and plain containers are not checked.");
+const list = rows?.length ? html`<ul class="card list">${rows}</ul>` : none;
+return [heading("Exposure"), data ? list : loading(error)];
 }
 
 /** Titles of the groups of settings, by the first part of their keys. */

@@ -1,6 +1,6 @@
 // Every page under its title in the menu. It is loaded after the first picture, which needs only the overview.
 export { AllLogs as Logs, Audit } from "./activity.js";
-export { Accounts, Settings, Tokens } from "./admin.js";
+export { Accounts, Exposure, Settings, Tokens } from "./admin.js";
 export { Alerts } from "./alerts.js";
 export { Automation } from "./automation.js";
 export { Backups } from "./backups.js";

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Request;
 use futures_util::future::join_all;
 use skep_control::doctor::ProbedHost;
-use skep_model::doctor::{Diagnosis, Finding, ProbeReport, ProbeRequest};
+use skep_model::doctor::{Diagnosis, Exposure, Finding, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};
@@ -23,12 +23,19 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/network/doctor", Need::Admin, doctor)
             .manual(doc("Tests the connections between all hosts.").returns::<Diagnosis>()),
+        get("/skep/exposure", Need::Admin, exposure)
+            .unaudited()
+            .manual(doc("Lists what the swarm exposes, each with its cure.").returns::<Vec<Exposure>>()),
         post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).manual(
             doc("Runs this host's part of the doctor's tests. Managers call it.")
                 .takes::<ProbeRequest>()
                 .returns::<ProbeReport>(),
         ),
     ]
+}
+
+async fn exposure(State(state): State<ServerState>) -> Result<Json<Vec<Exposure>>> {
+    Ok(Json(skep_monitor::exposure::find(&state.node().view()?)))
 }
 
 /// Runs this host's checks, at a manager's request.

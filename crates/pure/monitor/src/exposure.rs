@@ -1,0 +1,131 @@
+//! Lists what a swarm exposes to the internet, and what would make a break-in worse. It reads only the swarm's state, so
+//! it knows no provider's firewall.
+
+use std::net::IpAddr;
+
+use skep_control::encryption;
+use skep_model::access::{Account, Role, Token};
+use skep_model::doctor::Exposure;
+use skep_model::encryption::is_public;
+use skep_model::path::{clean, is_within};
+use skep_model::service::Service;
+use skep_model::task::{ContainerSpec, MountKind};
+use skep_model::volume::database;
+use skep_store::View;
+
+/// The usual ports of servers that hold data, and are not made for strangers.
+const DATA_PORTS: [(u16, &str); 12] = [
+    (1433, "SQL Server"),
+    (2379, "etcd"),
+    (3306, "MySQL"),
+    (5432, "PostgreSQL"),
+    (5672, "RabbitMQ"),
+    (5984, "CouchDB"),
+    (6379, "Redis"),
+    (6432, "PgBouncer"),
+    (9042, "Cassandra"),
+    (9200, "Elasticsearch"),
+    (11211, "memcached"),
+    (27017, "MongoDB"),
+];
+const SOCKETS: [&str; 2] = ["/run/docker.sock", "/var/run/docker.sock"];
+/// Capabilities with which a container can leave its confinement.
+const ROOT_CAPABILITIES: [&str; 5] = ["ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH"];
+
+fn exposure(check: &str, subject: &str, says: impl Into<String>, advice: impl Into<String>) -> Exposure {
+    Exposure { check: check.to_owned(), subject: subject.to_owned(), says: says.into(), advice: advice.into() }
+}
+
+/// The most urgent come first.
+pub fn find(view: &View) -> Vec<Exposure> {
+    let mut found = Vec::from_iter(view.services().flat_map(|service| open_databases(view, service)));
+    if encryption::crosses_the_internet(view) && !encryption::is_on(view) {
+        found.push(exposure(
+            "clear text",
+            "swarm",
+            "Hosts have public addresses, and the traffic of containers between them is not encrypted.",
+            "Run `skep settings set network.encryption=public`.",
+        ));
+    }
+    for service in view.services() {
+        let (name, containers) = (&service.spec.name, || service.spec.task.containers());
+        found.extend(containers().find_map(|container| mounted_socket(name, container)));
+        found.extend(containers().find_map(|container| root_on_host(name, container)));
+    }
+    for account in
+        view.all::<Account>().filter(|account| account.spec.role == Role::Admin && account.spec.second_factor.is_none())
+    {
+        let advice = match view.settings().misses_second_factor(account.spec) {
+            true => "Its user must sign in to the dashboard, which then sets one up.",
+            false => {
+                "Set one up in the dashboard, under Profile. `skep settings set dashboard.second-factor=admins` demands it."
+            }
+        };
+        found.push(exposure(
+            "second factor",
+            account.name,
+            "This admin's password alone gives root on every host.",
+            advice,
+        ));
+    }
+    for token in view.all::<Token>().filter(|token| token.spec.expires_at.is_none()) {
+        let (name, role) = (token.name, &token.spec.role);
+        found.push(exposure(
+            "token",
+            name,
+            format!("This token has the role {role}, and never ends."),
+            format!("Replace it: `skep token rm {name}; skep token create {name} --role {role} --ttl 90d`."),
+        ));
+    }
+    found
+}
+
+fn open_databases(view: &View, service: &Service) -> Vec<Exposure> {
+    let is_open = |address: IpAddr| match address {
+        IpAddr::V4(own) => is_public(own),
+        IpAddr::V6(own) => !own.is_loopback() && !own.is_unique_local(),
+    };
+    let own =
+        service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.host_ip.is_none_or(is_open));
+    let of_pods =
+        crate::services::ports_of_pods(view, service).into_iter().map(|(published, target, _)| (published, target));
+    let ports = own.map(|port| (port.published_port, port.target_port)).chain(of_pods);
+    let name = &service.spec.name;
+    ports.filter_map(|(published, target)| {
+let known = DATA_PORTS.iter().find(|(port, _)| *port == target).map(|(_, server)| *server);
+let server = known.or(database::is_server(&service.spec.task.container).then_some("a database"))?;
+let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
+Some(exposure("database", name, format!("{port} leads to {server}, for everybody who reaches a host."),
+format!("Do not publish it: other services need no port, and you can use `skep port-forward {name} {target}`.")))
+}).collect()
+}
+
+fn mounted_socket(service: &str, container: &ContainerSpec) -> Option<Exposure> {
+    let mut binds =
+        container.mounts.iter().filter(|mount| mount.kind == MountKind::Bind).map(|mount| clean(&mount.source));
+    let source = binds.find(|source| SOCKETS.iter().any(|socket| is_within(socket, source)))?;
+    Some(exposure(
+        "socket",
+        service,
+        format!("It mounts {source}, and the daemon's socket makes it root on its host, also with `ro`."),
+        "If it only reads, mount /run/skep/readonly.sock instead. Otherwise give it an operator's token.",
+    ))
+}
+
+fn root_on_host(service: &str, container: &ContainerSpec) -> Option<Exposure> {
+    let extras = container.extras.clone().unwrap_or_default();
+    let is_grave = |name: &&String| ROOT_CAPABILITIES.contains(&name.to_uppercase().trim_start_matches("CAP_"));
+    let setting = match container.capability_add.iter().find(is_grave) {
+        _ if extras.userns_mode == skep_model::user_namespace::PRIVATE => return None,
+        _ if extras.privileged => "privileged".to_owned(),
+        Some(name) => format!("the capability {name}"),
+        None if extras.pid_mode == "host" => "pid: host".to_owned(),
+        None => return None,
+    };
+    Some(exposure(
+        "privileged",
+        service,
+        format!("With {setting}, a break-in there reaches its host."),
+        "Give it only the devices and capabilities that it needs.",
+    ))
+}
