@@ -2,6 +2,7 @@
 //!
 //! The tree of files is made once, below `usr/`. The tarball, the .deb and the .rpm contain the same tree.
 
+mod notices;
 pub(crate) mod program;
 mod release;
 mod sbom;
@@ -27,6 +28,9 @@ pub(crate) struct Options {
     /// Formats to make
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tar,deb,rpm")]
     formats: Vec<wrap::Format>,
+    /// Sign each file with this secret key of minisign
+    #[arg(long, value_name = "KEY")]
+    sign: Option<PathBuf>,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -48,7 +52,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let work = out.join("work");
     remove(&work)?;
     let bill = sbom::cyclonedx(&metadata, &release, &std::fs::read_to_string(root.join("Cargo.lock"))?)?;
-    let tree = tree::lay_out(&work.join("tree"), root, &binary, &bill)?;
+    let tree = tree::lay_out(&work.join("tree"), root, &binary, &bill, &notices::text(&metadata, root)?)?;
     let mut files = Vec::new();
     for format in &options.formats {
         files.push(format.wrap(&release, root, &tree, &out)?);
@@ -64,6 +68,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         bail!("sha256sum: {}", String::from_utf8_lossy(&sums.stderr));
     }
     std::fs::write(out.join("SHA256SUMS"), &sums.stdout)?;
+    if let Some(key) = &options.sign {
+        let mut minisign = Command::new("minisign");
+        minisign.args(["-S", "-s"]).arg(std::path::absolute(key)?).args(["-m", "SHA256SUMS"]).args(&files);
+        anyhow::ensure!(
+            minisign.current_dir(&out).status().context("minisign")?.success(),
+            "the files were not signed"
+        );
+    }
     print!("{}", String::from_utf8_lossy(&sums.stdout));
     println!("in {}", out.display());
     Ok(())

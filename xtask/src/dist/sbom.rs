@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 
 use super::release::Release;
 
+/// The libraries of the build machine that are linked statically, with their licences.
+pub(super) const C_LIBRARIES: [(&str, &str); 2] = [("glibc", "LGPL-2.1-or-later"), ("libseccomp", "LGPL-2.1-only")];
+
 pub(super) fn cyclonedx(metadata: &Metadata, release: &Release, lock_file: &str) -> anyhow::Result<String> {
     let skep = metadata.packages.iter().find(|package| package.name.as_str() == "skep").context("no package skep")?;
     let checksums = checksums(lock_file);
@@ -18,6 +21,10 @@ pub(super) fn cyclonedx(metadata: &Metadata, release: &Release, lock_file: &str)
     packages.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
     let mut components: Vec<Value> = packages.into_iter().map(|package| component(package, &checksums)).collect();
     components.extend(dashboard_components()?);
+    components
+        .extend(C_LIBRARIES.map(
+            |(name, licence)| json!({ "type": "library", "name": name, "licenses": [{ "expression": licence }] }),
+        ));
     let bill = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
@@ -70,7 +77,7 @@ fn licences(package: &Package) -> Value {
 
 /// (name, version) of every package in the program. From `cargo tree`, because the metadata's graph has optional
 /// packages that no feature enables.
-fn linked() -> anyhow::Result<BTreeSet<(String, String)>> {
+pub(super) fn linked() -> anyhow::Result<BTreeSet<(String, String)>> {
     let arguments =
         ["tree", "--locked", "--package", "skep", "--edges", "normal", "--prefix", "none", "--format", "{p}"];
     let output = Command::new(env!("CARGO")).args(arguments).output().context("cargo tree")?;

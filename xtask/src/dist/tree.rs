@@ -15,7 +15,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// Makes the tree in `to` and returns its path.
-pub(super) fn lay_out(to: &Path, repository: &Path, binary: &Path, bill: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn lay_out(
+    to: &Path,
+    repository: &Path,
+    binary: &Path,
+    bill: &str,
+    notices: &str,
+) -> anyhow::Result<PathBuf> {
     let program = to.join("usr/bin/skep");
     put(&program, &fs::read(binary)?, 0o755)?;
     let packaging = repository.join("packaging");
@@ -34,6 +40,7 @@ pub(super) fn lay_out(to: &Path, repository: &Path, binary: &Path, bill: &str) -
         compress(&page?.path())?;
     }
     put(&to.join("usr/share/doc/skep/copyright"), &fs::read(repository.join("LICENSE"))?, 0o644)?;
+    put(&to.join("usr/share/doc/skep/THIRD-PARTY-NOTICES"), notices.as_bytes(), 0o644)?;
     put(&to.join("usr/share/doc/skep/sbom.cdx.json"), bill.as_bytes(), 0o644)?;
     Ok(to.to_owned())
 }

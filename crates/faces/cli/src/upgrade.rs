@@ -27,7 +27,7 @@ const BY_HAND: &str = "Upgrade such hosts by hand once, workers first and the le
 
 #[derive(Args)]
 pub struct Upgrade {
-    /// The program, a release's .tar.gz, a .deb or an .rpm; at most 1 GiB
+    /// The program, a release's .tar.gz, a .deb or an .rpm; at most 1 GiB. Its signature is FILE.minisig
     #[arg(value_hint = ValueHint::FilePath)]
     file: PathBuf,
     /// Have every host check the file, which runs the program in it, but replace nothing
@@ -185,7 +185,8 @@ fn next_host<'a>(plan: &UpgradePlan, hosts: &'a mut [Host]) -> Option<&'a mut Ho
 async fn check_all(api: &Api, hosts: &mut [Host], file: &Upload, state_format: u8) -> anyhow::Result<()> {
     // The digest of the program in a package is known once a host has unpacked it.
     let mut wanted = file.digest.clone();
-    for host in hosts {
+    // The managers come first. A worker of an older release would run a file without checking its signature.
+    for host in hosts.iter_mut().rev() {
         if host.digest != wanted {
             host.outcome = Outcome::Failed;
             let refused = format!("nothing was changed, because {} cannot take the file", host.node.hostname);

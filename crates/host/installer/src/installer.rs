@@ -35,6 +35,9 @@ pub struct Offer {
     pub max_bytes: u64,
     /// State format that the program must read.
     pub state_format: u8,
+    /// The key that must have made `signature`.
+    pub key: Option<String>,
+    pub signature: String,
 }
 
 /// A program that has passed the checks.
@@ -99,6 +102,10 @@ impl Installer {
         self.files.discard_staged();
         let checked = async {
             self.receive(file, &offer).await?;
+            if let Some(key) = offer.key.clone() {
+                let (upload, signature) = (self.files.upload(), offer.signature.clone());
+                skep_os::blocking(move || crate::signature::check(&upload, &key, &signature)).await?;
+            }
             self.examine(&offer).await
         };
         let checked = checked.await.inspect_err(|_| self.files.discard_staged())?;

@@ -18,6 +18,7 @@ mod files;
 pub mod guard;
 mod installer;
 mod package;
+mod signature;
 mod tool;
 
 pub use check::Build;

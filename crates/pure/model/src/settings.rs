@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use minisign_verify::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, Role};
 use crate::error::{Invalid, invalid};
-use crate::settings::NETWORK_ENCRYPTION;
+use crate::settings::{NETWORK_ENCRYPTION, UPGRADE_KEY};
 use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
 use crate::time::parse_go_duration;
 use crate::{Labels, encryption};
@@ -31,6 +32,7 @@ enum Kind {
     Url(&'static [&'static str]),
     Telegram,
     Roles,
+    PublicKey,
     OneOf(&'static [&'static str]),
 }
 
@@ -78,6 +80,7 @@ settings! {
     ALERTS_DELAY: "alerts.delay", "30s", Kind::Duration, "Time that a problem, or its end, must last";
     ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
     FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
+    UPGRADE_KEY: "upgrade.key", "", Kind::PublicKey, "Public key of minisign that must have signed the file of an upgrade";
     TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for all outgoing TLS";
 }
 
@@ -87,6 +90,7 @@ pub const ALERT_CHANNELS: [&Setting; 7] =
 /// The settings that a leader of release 0.2.0 would ignore.
 pub const OF_THIRD_FORMAT: &[&Setting] = &[
     NETWORK_ENCRYPTION,
+    UPGRADE_KEY,
     SECOND_FACTOR,
     ALERTS_SLACK,
     ALERTS_DISCORD,
@@ -150,6 +154,7 @@ impl Settings {
             ("", _) => "",
             (_, Kind::Password | Kind::Telegram) => "(hidden)",
             (_, Kind::Url(_)) if setting.key != OIDC_ISSUER.key => "(hidden)",
+            (text, Kind::PublicKey) => text.split_whitespace().last().unwrap_or(text),
             _ if setting.key == TRUSTED_CA.key => "(set)",
             (text, _) => text,
         }
@@ -201,6 +206,10 @@ impl Kind {
                 "like 123456:ABC-DEF@-1001234, or the URL of sendMessage with ?chat_id=".to_owned(),
             ),
             Self::OneOf(words) => (words.contains(&value), format!("one of {}", words.join(", "))),
+            Self::PublicKey => (
+                value.split_whitespace().last().is_some_and(|key| key.len() == 56 && key.starts_with("RW")),
+                "a public key of minisign, such as @minisign.pub".to_owned(),
+            ),
             Self::Roles => (roles(value).is_some(), "like ops=admin;shop=operator:shop;staff=read-only".to_owned()),
         };
         if fits { Ok(()) } else { Err(wanted) }

@@ -1,7 +1,7 @@
 //! The file of an upgrade, on the client's machine.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
@@ -13,12 +13,15 @@ use skep_api::upkeep::MAX_PROGRAM_BYTES;
 use skep_client::Body;
 use tokio_util::io::ReaderStream;
 
+const MAX_SIGNATURE_BYTES: u64 = 4096;
 const BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) struct Upload {
     path: PathBuf,
     /// SHA-256 in hex.
     pub(super) digest: String,
+    /// The text of `FILE.minisig`; empty if there is none.
+    pub(super) signature: String,
 }
 
 impl Upload {
@@ -35,7 +38,11 @@ impl Upload {
         let digest = hex::encode(hasher.finalize());
         let is_expected = expected_digest.is_none_or(|expected| expected.eq_ignore_ascii_case(&digest));
         ensure!(is_expected, "its SHA-256 is {digest}, not that of --sha256: download it again");
-        Ok(Self { path: path.to_owned(), digest })
+        let signature = match File::open(path.with_added_extension("minisig")) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            file => std::io::read_to_string(file?.take(MAX_SIGNATURE_BYTES))?,
+        };
+        Ok(Self { path: path.to_owned(), digest, signature })
     }
 
     pub(super) async fn body(&self) -> std::io::Result<Body> {

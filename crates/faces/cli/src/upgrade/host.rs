@@ -49,7 +49,14 @@ fn path(node: &UpgradeHost, rest: &str) -> String {
 
 impl Host {
     pub(super) async fn stage(&mut self, api: &Api, file: &Upload, state_format: u8) -> anyhow::Result<StagedProgram> {
-        let path = path(&self.node, &format!("/staged?digest={}&state-format={state_format}", file.digest));
+        let path = path(
+            &self.node,
+            &format!(
+                "/staged?digest={}&state-format={state_format}&signature={}",
+                file.digest,
+                crate::escaped(&file.signature)
+            ),
+        );
         let head = api.head("PUT", &path).header("content-type", "application/octet-stream");
         let request = head.body(file.body().await?)?;
         let response = tokio::time::timeout(WORK_LIMIT, api.0.send(request)).await.context("it did not answer")??;

@@ -45,6 +45,7 @@ pub(crate) fn routes() -> Vec<Route> {
             doc("Sends a host a program, tarball or package of up to 1 GiB, which it checks by running the program.")
                 .query("digest", "SHA-256 of the file, in hex.")
                 .query("state-format", "State format that the program must read.")
+                .query("signature", "The text of the file's `.minisig`, which the setting `upgrade.key` demands.")
                 .takes_bytes()
                 .returns::<StagedProgram>(),
         ),
@@ -122,7 +123,13 @@ async fn running(State(state): State<ServerState>) -> Result<Json<RunningProgram
 async fn stage(State(state): State<ServerState>, query: Params, body: Body) -> Result<Json<StagedProgram>> {
     let missing = || ApiError::invalid("the parameter state-format is missing: take it from GET /skep/upgrade");
     let state_format = query.number("state-format")?.ok_or_else(missing)?;
-    let offer = Offer { digest: query.text("digest").to_owned(), max_bytes: MAX_PROGRAM_BYTES, state_format };
+    let offer = Offer {
+        digest: query.text("digest").to_owned(),
+        max_bytes: MAX_PROGRAM_BYTES,
+        state_format,
+        key: state.node().upgrade_key(),
+        signature: query.text("signature").to_owned(),
+    };
     audit(&state, "program.check", &offer.digest)?;
     let file = tokio_util::io::StreamReader::new(body.into_data_stream().map_err(std::io::Error::other));
     let Staged { version, digest, method, .. } = state.installer().stage(Box::new(file), offer).await?;

@@ -10,7 +10,7 @@ use skep_model::encryption::OverlayEncryption;
 use skep_model::node::{Node, NodeState};
 use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, Service};
-use skep_model::settings::TRUSTED_CA;
+use skep_model::settings::{TRUSTED_CA, UPGRADE_KEY};
 use skep_model::task::{Task, TaskState};
 use skep_model::traffic::weight;
 use skep_model::volume::Volume;
@@ -176,12 +176,13 @@ impl<'a> Assigner<'a> {
     }
 }
 
-/// Returns `None` for a node whose address is not known yet.
 fn settings_of_hosts(view: &View) -> Labels {
-    let authorities = view.settings().text(TRUSTED_CA).to_owned();
-    if authorities.is_empty() { Labels::new() } else { [(TRUSTED_CA.key.to_owned(), authorities)].into() }
+    let settings = view.settings();
+    let values = [TRUSTED_CA, UPGRADE_KEY].map(|setting| (setting.key.to_owned(), settings.text(setting).to_owned()));
+    values.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
+/// Returns `None` for a node whose address is not known yet.
 fn node_record(node: &Node, ingress: Option<&NetworkId>) -> Option<NodeRecord> {
     let of_proxy = node.attachments.iter().filter(|(network, _)| Some(*network) != ingress);
     Some(NodeRecord {

@@ -4,11 +4,20 @@ use std::collections::BTreeMap;
 
 use skep_model::NodeId;
 use skep_model::node::{Node as NodeObject, Reachability};
+use skep_model::settings::UPGRADE_KEY;
 
 use super::Node;
 use crate::info::{LocalState, SwarmInfo};
 
 impl Node {
+    /// Returns the swarm's setting `upgrade.key`, also on a worker.
+    pub fn upgrade_key(&self) -> Option<String> {
+        match self.view() {
+            Ok(view) => Some(view.settings().text(UPGRADE_KEY).to_owned()).filter(|key| !key.is_empty()),
+            Err(_) => self.inner.member()?.assignments().borrow().as_ref()?.set.settings.get(UPGRADE_KEY.key).cloned(),
+        }
+    }
+
     /// For `docker info` and the `Swarm` header of `/_ping`.
     pub fn info(&self) -> SwarmInfo {
         self.inner.info()
