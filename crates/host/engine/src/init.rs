@@ -14,9 +14,13 @@ use crate::sys::process;
 /// Exit codes for a missing command and for one that cannot be run, as in a shell.
 const NOT_FOUND: u8 = 127;
 const NOT_RUNNABLE: u8 = 126;
+/// Takes the place of `--` before a command that may have a secret, which must not get into the log.
+pub(crate) const PRIVATE: &str = "--private";
 
 /// Must be called before any thread is started.
 pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
+    let mut args = args.peekable();
+    let is_private = args.next_if_eq(PRIVATE).is_some();
     let words: Result<Vec<CString>, _> = args.skip_while(|word| word == "--").map(CString::new).collect();
     let Some(words) = words.ok().filter(|words| !words.is_empty()) else { return ExitCode::from(2) };
     let all = SigSet::all();
@@ -24,21 +28,21 @@ pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
         return ExitCode::FAILURE;
     }
     match process::fork() {
-        Ok(None) => process::exit_now(i32::from(become_command(&words))),
+        Ok(None) => process::exit_now(i32::from(become_command(&words, is_private))),
         Ok(Some(child)) => ExitCode::from(watch(Pid::from_raw(child), &all)),
         Err(_) => ExitCode::FAILURE,
     }
 }
 
 /// Returns only if it fails.
-fn become_command(words: &[CString]) -> u8 {
+fn become_command(words: &[CString], is_private: bool) -> u8 {
     // The command gets its own process group, in the foreground of the terminal if there is one, so that it receives
     // Ctrl-C.
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), nix::unistd::getpid());
     process::reset_signals();
     let Err(errno) = execvp(&words[0], words);
-    let command = words[0].to_string_lossy();
+    let command = if is_private { "the command".into() } else { words[0].to_string_lossy() };
     let is_missing = errno == nix::errno::Errno::ENOENT;
     let hint = if is_missing { missing_interpreter(&command) } else { String::new() };
     let _ = writeln!(std::io::stderr(), "init: cannot run {command}: {}{hint}", errno.desc().to_lowercase());

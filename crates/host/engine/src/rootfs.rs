@@ -90,15 +90,21 @@ impl RootDir {
         Some(std::ffi::OsStr::from_bytes(target.as_bytes()).into())
     }
 
-    /// Binds a file or directory of the host to a path inside the root, which is created if it is missing.
-    pub(crate) fn bind(&self, source: &Path, path: &Path) -> std::io::Result<()> {
-        if source.is_dir() {
+    /// Creates a directory or an empty file, if it is missing.
+    pub(crate) fn create_mount_point(&self, path: &Path, is_directory: bool) -> std::io::Result<()> {
+        if is_directory {
             self.create_dir_all(path)?;
         } else if let Some((parent, name)) = path.parent().zip(path.file_name()) {
             self.create_dir_all(parent)?;
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
             drop(rustix::fs::openat(self.directory(parent)?, name, flags, Mode::from_raw_mode(0o644)));
         }
+        Ok(())
+    }
+
+    /// Binds a file or directory of the host to a path inside the root, which is created if it is missing.
+    pub(crate) fn bind(&self, source: &Path, path: &Path) -> std::io::Result<()> {
+        self.create_mount_point(path, source.is_dir())?;
         let target = self.open_inside(path, OFlags::PATH)?;
         Ok(rustix::mount::mount_bind_recursive(source, format!("/proc/self/fd/{}", target.as_raw_fd()))?)
     }

@@ -1,4 +1,5 @@
-//! The ids that a container in a user namespace has on its host, and the mounts that hide them from the disk (ADR 0046).
+//! The ids that a container in a user namespace has on its host, and the mounts that hide them from the disk (ADR
+//! 0046).
 
 use std::collections::BTreeMap;
 use std::io;

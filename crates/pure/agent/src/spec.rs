@@ -449,7 +449,12 @@ fn payload(
         None => Ok(data.clone()),
         Some(TEMPLATING_GOLANG) => {
             let text = std::str::from_utf8(&data.0).map_err(|_| failed("it is not text"))?;
-            expand(text, context).map(|text| SecretBytes(text.into_bytes())).map_err(|why| failed(&why))
+            // Every role reads the reason, which quotes the template, or a value that it passes on.
+            let is_private = kind == "secret" || (text.contains("secret") && text.contains(['|', '(']));
+            let hidden = "its syntax is wrong, or it names something that the task lacks";
+            expand(text, context)
+                .map(|text| SecretBytes(text.into_bytes()))
+                .map_err(|why| failed(if is_private { hidden } else { &why }))
         }
         Some(_) => Err(failed("unrecognized template type")),
     }

@@ -105,7 +105,7 @@ mod tests {
         let mut store = Store::new();
         let key = store.read().put(Resource::new(ONLY, SessionKey(token::random())));
         store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::Migrate, key])).unwrap();
-        let (header, csrf) = Session::begin(store.read(), "ada", Some(Role::ReadOnly), Timestamp::ZERO).unwrap();
+        let (_, header, csrf) = Session::begin(store.read(), "ada", Some(Role::ReadOnly), Timestamp::ZERO).unwrap();
         let cookie = header.split(['=', ';']).nth(1).unwrap();
         let verify = |cookie: &str, csrf: &str, hour: i64| {
             Session::verify(store.read(), cookie, csrf, Timestamp::from_secs(hour * 3600))

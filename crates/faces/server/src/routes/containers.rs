@@ -114,7 +114,8 @@ fn resolve_network(network: String, mode: &str) -> String {
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<Inspect>> {
     let record = state.engine().inspect(&id)?;
     let sizes = if query.flag("size") { Some(state.engine().sizes(&id).await?) } else { None };
-    Ok(Json(convert::container::inspect(&record, sizes)))
+    let app_armor_profile = state.engine().confinement(&record).map(|run| run.profile).unwrap_or_default();
+    Ok(Json(Inspect { app_armor_profile, ..convert::container::inspect(&record, sizes) }))
 }
 
 async fn inspect_link(

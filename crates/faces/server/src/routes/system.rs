@@ -14,8 +14,8 @@ use skep_api::info::{
 use skep_api::swarm::{Peer, Swarm, SwarmInfo};
 use skep_api::version::{MINIMUM, NEWEST, UNVERSIONED};
 use skep_client::plugin::{Interface, Plugin};
-use skep_engine::ContainerDefaults;
 use skep_engine::container::{ListOptions, Status};
+use skep_engine::{ContainerDefaults, apparmor};
 use skep_node::LocalState;
 use skep_os::clock::now;
 
@@ -116,8 +116,11 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
     let count = |wanted: fn(Status) -> bool| containers.iter().filter(|c| wanted(c.state.status)).count();
     let proxy = |name: &str| about.proxies.get(name).cloned().unwrap_or_default();
     let driver_status = [("Backing Filesystem", "extfs"), ("Supports d_type", "true"), ("userxattr", "false")];
-    let security_options =
+    let mut security_options =
         security_options(&about.seccomp_profile, &state.engine().config().containers, host.cgroup_version == "2");
+    if apparmor::support() == apparmor::Support::Ready {
+        security_options.insert(0, "name=apparmor".to_owned());
+    }
     let mirrors = Vec::from_iter(about.registry_mirrors.iter().map(|url| format!("{}/", url.trim_end_matches('/'))));
     let index = IndexInfo { name: "docker.io".into(), mirrors: mirrors.clone(), secure: true, official: true };
     let (insecure_networks, insecure_hosts): (Vec<&String>, Vec<&String>) =

@@ -472,7 +472,8 @@ impl Preparation {
             let exe = std::fs::canonicalize(&self.engine.inner.config.init_exe)
                 .map_err(EngineError::file("failed to find", &self.engine.inner.config.init_exe))?;
             self.mounts.push(SpecMount::bind("/sbin/docker-init", exe, "rprivate", true));
-            args.splice(0..0, ["/sbin/docker-init", "init", "--"].map(str::to_owned));
+            let separator = if values::has_secret_command(&record) { crate::init::PRIVATE } else { "--" };
+            args.splice(0..0, ["/sbin/docker-init", "init", separator].map(str::to_owned));
         }
         let mut env = environment(&record, &user, &self.linked, record.config.tty);
         self.apply_run_values(user.uid, &mut args, &mut env)?;
@@ -514,7 +515,7 @@ impl Preparation {
             devices: self.devices(&edits)?,
         });
         edits.add_hooks(&mut spec);
-        let first_id = self.confine(&mut spec, root)?;
+        let first_id = self.confine(&mut spec, &mut security, root)?;
         let text = serde_json::to_vec(&spec)
             .map_err(|e| EngineError::Internal(format!("failed to encode the runtime spec: {e}")))?;
         std::fs::create_dir_all(&bundle)

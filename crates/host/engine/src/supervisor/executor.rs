@@ -106,9 +106,15 @@ impl SkepExecutor {
             rustix::mount::mount_change(path, flags)
                 .map_err(|e| failed(&format!("error setting the propagation of {path}"), &e))?;
         }
+        for (folder, owner) in &self.security.owners {
+            // It fails only in a read-only tmpfs, where the owner does not matter.
+            let _ = std::os::unix::fs::lchown(folder, Some(*owner), Some(*owner));
+        }
         for folder in &self.security.sealed {
             seal(Path::new(folder)).map_err(|e| failed(&format!("error making {folder} read-only"), &e))?;
         }
+        // This opens a file, so it comes before the limits.
+        replace_hosts_null().map_err(|e| failed("error replacing /dev/null", &e))?;
         for limit in &self.security.rlimits {
             sys::process::set_rlimit(limit.resource, limit.soft, limit.hard)
                 .map_err(|e| failed("error setting rlimit", &e))?;
@@ -119,7 +125,7 @@ impl SkepExecutor {
             crate::container::resize(std::io::stdin(), side(size.height()), side(size.width()))
                 .map_err(|e| failed("error setting the size of the terminal", &e))?;
         }
-        replace_hosts_null().map_err(|e| failed("error replacing /dev/null", &e))?;
+
         own_stdio(process.user().uid());
         if let Some(namespace) = &self.user_namespace {
             nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWUSER)

@@ -102,6 +102,9 @@ pub struct Security {
     /// Mounts in the container that get their final place last, from and to.
     #[serde(default)]
     pub moved: Vec<(String, String)>,
+    /// Folders that the runtime makes in a new tmpfs, and the id that they must get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<(std::path::PathBuf, u32)>,
     /// Mounts in the container with their propagation, which libcontainer does not set for binds.
     pub propagation: Vec<(String, String)>,
     /// Directories in the container whose present files become read-only. Only for a supervisor that supports it (see

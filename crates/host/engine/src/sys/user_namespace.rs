@@ -8,7 +8,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 /// A process with threads cannot make one for itself, so a child holds it until it is open.
 pub(crate) fn create(map: &str) -> io::Result<OwnedFd> {
     let flags = libc::c_long::from(libc::CLONE_NEWUSER | libc::SIGCHLD);
-    // SAFETY: without a stack and CLONE_VM, clone(2) acts as fork(2). The child makes only system calls, and never returns.
+    // SAFETY: without a stack and CLONE_VM, clone(2) acts as fork(2). The child makes only system calls, and never
+    // returns.
     let child = unsafe {
         let child = libc::syscall(libc::SYS_clone, flags, 0_usize, 0_usize, 0_usize, 0_usize);
         if child == 0 {

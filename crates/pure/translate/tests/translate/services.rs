@@ -195,7 +195,7 @@ fn devices_and_security_options_become_settings_of_the_task() {
     assert_eq!((gpu.count, &*gpu.capabilities[0][0], &*cdi.driver), (-1, "gpu", "cdi"));
     assert!(extras.no_entrypoint && extras.patient_start && privileges.no_new_privileges);
     assert_eq!(privileges.seccomp, Some(Seccomp::Custom("{\"a\":1}".into())));
-    assert_web_refused("security_opt: ['apparmor=mine']", "is not supported");
+    assert_web_refused("security_opt: ['smack=mine']", "is not supported");
     assert_web_refused("runtime: nvidia", "gpus: all");
 }
 

@@ -16,6 +16,7 @@ use crate::container::{ContainerRecord, GraphDirs};
 use crate::engine::security::Options;
 use crate::error::{EngineError, Result};
 use crate::rootfs::RootDir;
+use crate::supervisor::protocol::Security;
 use crate::user_namespace::{ShiftedMounts, choose_range, shift_ids, shift_options};
 use crate::{apparmor, rootfs};
 
@@ -81,7 +82,7 @@ impl Engine {
 impl Preparation {
     /// Completes the runtime spec, and returns the host's id of the container's root. It comes last: until here the
     /// root file system shows the owners that are on the disk.
-    pub(super) fn confine(&self, spec: &mut Value, root: RootDir) -> Result<u32> {
+    pub(super) fn confine(&self, spec: &mut Value, security: &mut Security, root: RootDir) -> Result<u32> {
         let confinement = self.engine.choose_confinement(&self.record)?;
         confinement.apply_to_process(&mut spec["process"])?;
         let first_id = confinement.first_id;
@@ -99,13 +100,17 @@ impl Preparation {
                 "cannot make a user namespace: {error}. Check the sysctl user.max_user_namespaces"
             ))
         })?;
+        let in_memory = create_mount_points(spec["mounts"].as_array().map_or(&[], Vec::as_slice), &root);
+        security.owners = in_memory.into_iter().map(|folder| (folder, first_id)).collect();
         for mount in spec["mounts"].as_array_mut().into_iter().flatten() {
             let destination = PathBuf::from(mount["destination"].as_str().unwrap_or_default());
-            // The runtime would make these folders for the host's root. It reports what fails here.
-            let _ = destination.parent().map(|parent| root.create_dir_all(parent));
-            self.shift_mount(mount, &mut shifted, first_id).map_err(|error| EngineError::Unavailable(format!(
-"cannot mount {} in a user namespace: {error}. Its file system must have idmapped mounts, which NFS \
-                     lacks, and tmpfs before Linux 6.3", destination.display())))?;
+            self.shift_mount(mount, &mut shifted, first_id).map_err(|error| {
+                EngineError::Unavailable(format!(
+                    "cannot mount {} in a user namespace: {error}. Its file system must have idmapped mounts, \
+                     which NFS lacks, and tmpfs before Linux 6.3",
+                    destination.display()
+                ))
+            })?;
         }
         drop(root);
         self.shift_root(&mut shifted).map_err(|error| {
@@ -147,6 +152,31 @@ impl Preparation {
         let graph = GraphDirs { merged: merged.clone(), ..rootfs::graph(&own, lower) };
         self.engine.inner.overlay.mount(&graph, crate::engine::durability(&self.record))
     }
+}
+
+/// Creates the mount points, which the runtime would give to the host's root. The runtime reports what fails here.
+/// Returns the folders that lie in a tmpfs, which does not exist yet.
+fn create_mount_points(mounts: &[Value], root: &RootDir) -> Vec<PathBuf> {
+    let path = |mount: &Value, key: &str| PathBuf::from(mount[key].as_str().unwrap_or_default());
+    let is_read_only = |mount: &Value| mount["options"].as_array().is_some_and(|all| all.contains(&"ro".into()));
+    let mut in_memory = Vec::new();
+    for (position, mount) in mounts.iter().enumerate() {
+        let target = path(mount, "destination");
+        let is_directory = mount["type"] != "bind" || path(mount, "source").is_dir();
+        let mut earlier = mounts[..position].iter().rev();
+        match earlier.find_map(|outer| Some((outer, target.strip_prefix(path(outer, "destination")).ok()?))) {
+            None => drop(root.create_mount_point(&target, is_directory)),
+            Some((outer, rest)) if outer["type"] == "bind" && !is_read_only(outer) => {
+                let volume = RootDir::open(&path(outer, "source"));
+                drop(volume.and_then(|volume| volume.create_mount_point(&Path::new("/").join(rest), is_directory)));
+            }
+            Some((outer, rest)) if outer["type"] == "tmpfs" => {
+                in_memory.extend(target.ancestors().take(rest.iter().count()).skip(1).map(Path::to_owned));
+            }
+            Some(_) => {}
+        }
+    }
+    in_memory
 }
 
 fn is_in_memory(path: &Path) -> bool {

@@ -65,11 +65,14 @@ impl Engine {
     }
 }
 
+pub(super) fn has_secret_command(record: &ContainerRecord) -> bool {
+    record.setup().is_some_and(|setup| setup.has_secret_variables) && record.path.contains("$(")
+}
+
 /// Puts the command as it was written in the place of the one that could not be run. Every role reads the error, and
 /// `$(NAME)` may have put the value of a Secret there.
 pub(super) fn without_secrets(record: &ContainerRecord, error: String) -> String {
-    let may_have_secret = record.setup().is_some_and(|setup| setup.has_secret_variables) && record.path.contains("$(");
-    if !may_have_secret || !error.starts_with("exec") {
+    if !has_secret_command(record) || !error.starts_with("exec") {
         return error;
     }
     let reasons = ["executable file not found in $PATH", "no such file or directory", "permission denied"];
