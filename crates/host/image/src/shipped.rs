@@ -49,8 +49,8 @@ impl ImageStore {
         self.state().image(id).is_some_and(|image| image.file.comment == COMMENT)
     }
 
-    /// Returns the layers that only shipped files and the builds of stacks have. A registry must send such a layer, because
-    /// an operator's registry could claim it by its id.
+    /// Returns the layers that only shipped files and the builds of stacks have. A registry must send such a layer,
+    /// because an operator's registry could claim it by its id.
     pub(super) fn private_layers(&self) -> BTreeSet<DiffId> {
         let state = self.state();
         let (mut private, mut pulled) = (BTreeSet::new(), BTreeSet::new());

@@ -178,6 +178,8 @@ pub struct NewJoinToken {
 pub struct ImageOnNodes {
     /// The images that have the name, without its digest.
     pub ids_of_name: BTreeSet<String>,
+    /// Those of them that a node has built.
+    pub built: BTreeSet<String>,
     /// True if its digest is the id of some image.
     pub is_id: bool,
 }

@@ -27,6 +27,8 @@ struct Known<'a> {
     own: BTreeSet<&'a str>,
     /// The ids of other stacks' builds and shipped files.
     foreign: BTreeSet<&'a str>,
+    /// The names that the services of other stacks have.
+    used_by_others: BTreeSet<&'a str>,
 }
 
 pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> {
@@ -80,7 +82,8 @@ impl<'a> Known<'a> {
             view.services().flat_map(|service| std::iter::once(&service.spec).chain(service.previous_spec.as_deref()));
         for spec in of_services.chain(view.all::<Revision>().flat_map(|revision| specs_of(revision.spec))) {
             let is_own = spec.labels.get(STACK_LABEL).is_some_and(|stack| stacks.contains(stack));
-            known.own.extend(spec.task.named_images().filter(|_| is_own));
+            let names = if is_own { &mut known.own } else { &mut known.used_by_others };
+            names.extend(spec.task.named_images());
             for image in spec.task.images() {
                 match builder(image) {
                     Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image)),
@@ -92,6 +95,14 @@ impl<'a> Known<'a> {
         known
     }
 
+    /// Whether other stacks use this id or any tag of this name, and the operator's do not. A name from `docker build`
+    /// does not tell its stack.
+    fn only_others_use(&self, image: &str, id: &str) -> bool {
+        let repository = |image: &str| image.parse::<Reference>().ok().map(|name| name.name());
+        let is_same = |other: &&str| pin_of(other) == Some(id) || repository(other) == repository(image);
+        self.used_by_others.iter().any(is_same) && !self.own.iter().any(is_same)
+    }
+
     fn objection(&self, image: &str, found: &ImageOnNodes) -> Option<&'static str> {
         let pin = pin_of(image);
         let has_name = pin.is_none_or(|id| found.ids_of_name.contains(id));
@@ -101,7 +112,9 @@ impl<'a> Known<'a> {
         } else if has_name && builder(image).is_some() {
             // Another stack's name is a privilege, which an admin has given if the write gets here.
             None
-        } else if ids.any(|id| self.foreign.contains(id)) {
+        } else if ids
+            .any(|id| self.foreign.contains(id) || (found.built.contains(id) && self.only_others_use(image, id)))
+        {
             Some("it belongs to another stack")
         } else {
             (!has_name && (found.is_id || builder(image).is_some())).then_some("that id does not have that name")

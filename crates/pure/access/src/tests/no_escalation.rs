@@ -64,16 +64,15 @@ pub(super) fn on_nodes(image: &str) -> crate::ImageOnNodes {
     crate::ImageOnNodes {
         ids_of_name: banks_image(name).or(own).into_iter().collect(),
         is_id: banks_image(id).is_some(),
+        built: banks_image(name).into_iter().collect(),
     }
 }
 
-fn bank(is_upgrading: bool) -> ServiceSpec {
+fn bank() -> ServiceSpec {
     web("bank", |spec| {
         spec.name = "bank_db".into();
         spec.task.container.image = with_ids("skep.internal/bank/db@BUILT");
-        if !is_upgrading {
-            spec.task.container.extras.get_or_insert_default().container_name = "ledger".into();
-        }
+        spec.task.container.extras.get_or_insert_default().container_name = "ledger".into();
     })
 }
 
@@ -524,7 +523,7 @@ proptest! {
         swarm.join("n1");
         swarm.join("n2");
         assert_eq!(swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).is_err(), is_upgrading);
-        swarm.deploy(ADMIN, bank(is_upgrading)).unwrap();
+        swarm.deploy(ADMIN, bank()).unwrap();
         let (volumes, books, lent_images) = Default::default();
         let mut world = World { swarm, volumes, books, lent_images };
         for (is_admin, name, step) in steps {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_access::ImageOnNodes;
 use skep_control::stacks::kept_images;
-use skep_image::{ImageError, LookedUp, RegistryAuth};
+use skep_image::{ImageError, LookedUp, RegistryAuth, Unpublished};
 use skep_model::reference::Reference;
 use skep_store::View;
 
@@ -37,12 +37,17 @@ impl Sharing {
             return Ok(ImageOnNodes::default());
         };
         let tag = Reference { digest: None, ..name.clone() };
-        let ids_of_name = ids_on_nodes(&member, view, &tag).await?;
+        let named = images_on_nodes(&member, view, &tag).await?;
+        let ids_of_name = BTreeSet::from_iter(named.iter().map(|image| image.id.to_string()));
+        let built = named.iter().filter(|image| image.is_built).map(|image| image.id.to_string()).collect();
         let is_id = match &name.digest {
-            Some(digest) => ids_of_name.contains(digest) || ids_on_nodes(&member, view, &name).await?.contains(digest),
+            Some(digest) if ids_of_name.contains(digest) => true,
+            Some(digest) => {
+                images_on_nodes(&member, view, &name).await?.iter().any(|image| image.id.as_str() == digest)
+            }
             None => false,
         };
-        Ok(ImageOnNodes { ids_of_name, is_id })
+        Ok(ImageOnNodes { ids_of_name, built, is_id })
     }
 
     /// Asks no registry.
@@ -85,8 +90,8 @@ impl Sharing {
     }
 }
 
-async fn ids_on_nodes(member: &Member, view: &View, name: &Reference) -> Result<BTreeSet<String>, ImageError> {
+async fn images_on_nodes(member: &Member, view: &View, name: &Reference) -> Result<Vec<Unpublished>, ImageError> {
     let offers = offers(member, view, name).await;
     require_all(name, &offers)?;
-    Ok(offers.iter().filter_map(|offer| Some(offer.image.as_ref()?.id.to_string())).collect())
+    Ok(offers.into_iter().filter_map(|offer| offer.image).collect())
 }
