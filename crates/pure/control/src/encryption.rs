@@ -1,4 +1,5 @@
-//! Decides when the setting `network.encryption` applies. Hosts know nothing of it: they are told of encrypted networks.
+//! Decides when the setting `network.encryption` applies. Hosts know nothing of it: they are told of encrypted
+//! networks.
 
 use skep_model::assignment::AssignmentSet;
 use skep_model::encryption::{OverlayEncryption, PUBLIC, is_public};
@@ -18,8 +19,11 @@ pub fn of_new_swarm(keys: NetworkKeys) -> [Change; 2] {
 /// Whether the swarm has several hosts, and one of them has a public address.
 pub fn crosses_the_internet(view: &View) -> bool {
     struct Crosses(bool);
-    let addresses = || view.nodes().filter_map(|node| node.status.vtep());
-    view.derived(|_| Crosses(addresses().nth(1).is_some() && addresses().any(is_public))).0
+    let find = |view: &View| {
+        let addresses = || view.nodes().filter_map(|node| node.status.vtep());
+        Crosses(addresses().nth(1).is_some() && addresses().any(is_public))
+    };
+    view.derived(find).0
 }
 
 /// `network.anywhere` encrypts everything by itself.

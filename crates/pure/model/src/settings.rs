@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use minisign_verify::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, Role};
 use crate::error::{Invalid, invalid};
-use crate::settings::{NETWORK_ENCRYPTION, UPGRADE_KEY};
 use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
 use crate::time::parse_go_duration;
 use crate::{Labels, encryption};

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use skep_model::anywhere::TunnelKeys;
-use skep_model::encryption::OverlayEncryption;
 use skep_model::network::NetworkKeys;
 use skep_model::resource::{ONLY, Resource};
 use skep_model::secret::SecretBytes;

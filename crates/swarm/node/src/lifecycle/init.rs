@@ -110,11 +110,14 @@ impl Inner {
             if self.config.format >= skep_store::Format::RESOURCES {
                 changes.push(skep_store::Change::Migrate);
             }
+            manager.propose(Batch::new(now(), changes).needing(self.config.format)).await?;
+            // In the first batch, the settings would be written in their old form.
             if self.config.format >= skep_store::Format::THIRD {
                 let [current, next] = rand::random::<[[u8; 32]; 2]>().map(|key| SecretBytes(key.to_vec()));
-                changes.extend(skep_control::encryption::of_new_swarm(NetworkKeys::new(current, next, now())));
+                let defaults = skep_control::encryption::of_new_swarm(NetworkKeys::new(current, next, now()));
+                manager.propose(Batch::new(now(), defaults.into())).await?;
             }
-            manager.propose(Batch::new(now(), changes).needing(self.config.format)).await?;
+
             state_files.save(&state)
         };
         if let Err(error) = founding.await {
