@@ -51,7 +51,8 @@ pub(crate) async fn serve(
     let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
     let is_dashboard = config.dashboard.is_some() && is_for_dashboard(&exchange, &head);
     let routed = route(&exchange, entry, &head).filter(|_| !is_dashboard);
-    let is_valid = is_valid && !routed.as_ref().is_some_and(|routed| routed.evades_guard);
+    let evades_guard = routed.as_ref().is_some_and(|routed| routed.evades_guard);
+    let is_valid = is_valid && !evades_guard;
     let router = routed.filter(|_| is_valid).map(|routed| routed.router);
     // The dashboard has its audit log, and its URLs may have a part of the session.
     if !is_dashboard {
@@ -59,7 +60,10 @@ pub(crate) async fn serve(
     }
 
     let mut response = if !is_valid {
-        let mut response = body::status(StatusCode::BAD_REQUEST);
+        let mut response = match evades_guard {
+            true => body::error(StatusCode::BAD_REQUEST, "This path can be read as that of a protected route.\n"),
+            false => body::status(StatusCode::BAD_REQUEST),
+        };
         header::set(response.headers_mut(), CONNECTION, "close");
         response
     } else if head.uri.path().starts_with(CHALLENGE_PATH)

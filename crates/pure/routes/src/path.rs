@@ -92,7 +92,8 @@ pub fn decode(path: &str) -> Cow<'_, str> {
 }
 
 /// Returns the other paths for which a server may take this decoded one. Servers decode reserved characters, once or
-/// twice, take a backslash for a slash, drop the parameters of a segment, or stop at a zero byte, and then resolve dots.
+/// twice, take a backslash for a slash, drop the parameters of a segment, or stop at a zero byte, and then resolve
+/// dots.
 pub(crate) fn other_readings(path: &str) -> Vec<String> {
     if !path.contains(['%', '\\', ';', '\0']) {
         return Vec::new();

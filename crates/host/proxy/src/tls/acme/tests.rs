@@ -199,7 +199,7 @@ impl Bind {
         let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let zone = "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\n";
         write("shop", &format!("{zone}_acme-challenge CNAME hop\nhop CNAME shop.deep.acme.test.\n"));
-        write("acme", zone);
+        write("acme", &format!("{zone}*.wild CNAME balancer.shop.test.\n"));
         let config = format!(
             r#"options {{ directory "{}"; listen-on port {port} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }}; recursion no;
                 dnssec-validation no; notify no; pid-file none; session-keyfile none; }};
@@ -320,4 +320,14 @@ async fn cloudflare_gets_one_record_in_the_closest_zone_and_loses_only_that() {
         let error = sentence(&cloudflare::apply(api, Action::Present, name, "value").await.unwrap_err());
         assert!(error.contains(says) && !error.contains("PRIVATE"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_wildcard_cname_does_not_move_the_record() {
+    let bind = Bind::start().await;
+    let challenge = bind.challenge(Some(("new", 256)));
+    let lookup = Lookup { resolvers: vec![bind.address()], port: bind.port };
+    let record = DnsRecord::locate(&challenge, lookup, "wild.acme.test", "value".to_owned()).await;
+    record.apply(Action::Present).await.unwrap();
+    assert!(Lookup::have_text(&[bind.address()], "_acme-challenge.wild.acme.test.", "value").await.unwrap());
 }
