@@ -1,5 +1,5 @@
-//! Lists what a swarm exposes to the internet, and what would make a break-in worse. It reads only the swarm's state, so
-//! it knows no provider's firewall.
+//! Lists what a swarm exposes to the internet, and what would make a break-in worse. It reads only the swarm's state,
+//! so it knows no provider's firewall.
 
 use std::net::IpAddr;
 
@@ -7,8 +7,9 @@ use skep_control::encryption;
 use skep_model::access::{Account, Role, Token};
 use skep_model::doctor::Exposure;
 use skep_model::encryption::is_public;
-use skep_model::path::{clean, is_within};
+use skep_model::path::clean;
 use skep_model::service::Service;
+use skep_model::storage::is_within;
 use skep_model::task::{ContainerSpec, MountKind};
 use skep_model::volume::database;
 use skep_store::View;
@@ -70,11 +71,13 @@ pub fn find(view: &View) -> Vec<Exposure> {
     }
     for token in view.all::<Token>().filter(|token| token.spec.expires_at.is_none()) {
         let (name, role) = (token.name, &token.spec.role);
+        let create =
+            if name.starts_with("kubectl-") { "kubeconfig".to_owned() } else { format!("token create {name}") };
         found.push(exposure(
             "token",
             name,
             format!("This token has the role {role}, and never ends."),
-            format!("Replace it: `skep token rm {name}; skep token create {name} --role {role} --ttl 90d`."),
+            format!("Give its user a new one: `skep token rm {name}; skep {create} --role {role} --ttl 90d`."),
         ));
     }
     found
@@ -91,13 +94,16 @@ fn open_databases(view: &View, service: &Service) -> Vec<Exposure> {
         crate::services::ports_of_pods(view, service).into_iter().map(|(published, target, _)| (published, target));
     let ports = own.map(|port| (port.published_port, port.target_port)).chain(of_pods);
     let name = &service.spec.name;
-    ports.filter_map(|(published, target)| {
-let known = DATA_PORTS.iter().find(|(port, _)| *port == target).map(|(_, server)| *server);
-let server = known.or(database::is_server(&service.spec.task.container).then_some("a database"))?;
-let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
-Some(exposure("database", name, format!("{port} leads to {server}, for everybody who reaches a host."),
-format!("Do not publish it: other services need no port, and you can use `skep port-forward {name} {target}`.")))
-}).collect()
+    let finding = |(published, target)| {
+        let known = DATA_PORTS.iter().find(|(port, _)| *port == target).map(|(_, server)| *server);
+        let server = known.or(database::is_server(&service.spec.task.container).then_some("a database"))?;
+        let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
+        let says = format!("{port} leads to {server}, for everybody who reaches a host.");
+        let advice =
+            format!("Do not publish it: services need no port, and you have `skep port-forward {name} {target}`.");
+        Some(exposure("database", name, says, advice))
+    };
+    ports.filter_map(finding).collect()
 }
 
 fn mounted_socket(service: &str, container: &ContainerSpec) -> Option<Exposure> {

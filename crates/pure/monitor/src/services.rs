@@ -9,7 +9,7 @@ use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{Health, ServiceRow, Tone};
-use skep_model::service::{Mode, PortConfig, Service, UpdateState};
+use skep_model::service::{Mode, PortConfig, Protocol, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
 
@@ -64,12 +64,16 @@ pub(crate) fn ports(view: &View, service: &Service) -> Vec<String> {
         .iter()
         .flat_map(|endpoint| &endpoint.ports)
         .map(describe)
-        .chain(ports_of_pods(view, service))
+        .chain(
+            ports_of_pods(view, service)
+                .into_iter()
+                .map(|(published, target, protocol)| format!("*:{published}->{target}/{protocol}")),
+        )
         .collect()
 }
 
 /// Returns the ports that NodePorts and LoadBalancers publish for a workload's pods.
-fn ports_of_pods(view: &View, service: &Service) -> Vec<String> {
+pub(crate) fn ports_of_pods(view: &View, service: &Service) -> Vec<(u16, u16, Protocol)> {
     let Some(pod) = service.spec.task.pod.as_ref().and_then(|pod| pod.identity.as_ref()) else { return Vec::new() };
     let prefix = format!("{}/", pod.namespace);
     let mut found = Vec::new();
@@ -81,7 +85,7 @@ fn ports_of_pods(view: &View, service: &Service) -> Vec<String> {
         let open = spec.balancer_ports().filter(|_| resolved.obstacle.is_none()).chain(spec.node_ports());
         found.extend(open.filter_map(|((protocol, published), port)| {
             let target = port.target.number_in(&pod.ports, protocol)?;
-            Some(format!("*:{published}->{target}/{protocol}"))
+            Some((published, target, protocol))
         }));
     }
     found
