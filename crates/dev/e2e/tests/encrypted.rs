@@ -3,7 +3,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use skep_e2e::load::{self, Load};
+use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, SOON, eventually};
 
 const MARKER: &str = "what-nobody-between-may-read";
@@ -156,4 +159,50 @@ fn the_mesh_runs_over_an_encrypted_ingress_network() {
         frames.iter().any(|frame| datagram(frame, SEALED_PORT).is_some())
     });
     assert!(!frames.iter().any(|frame| datagram(frame, VXLAN_PORT).is_some()), "no network but an encrypted one");
+}
+
+#[test]
+fn hosts_with_public_addresses_encrypt_by_default_and_the_switch_loses_no_request() {
+    let Some(shell) = Shell::of(Lab::hosts(2)) else { return };
+    let lab = &shell.lab;
+    for node in 1..=2 {
+        lab.on(node, &["ip", "address", "add", &format!("203.0.113.{node}/24"), "dev", "eth0"]).ok();
+    }
+    shell.sh("docker swarm init --advertise-addr fd00::1").fails("IPv4");
+    shell.sh("docker swarm init --advertise-addr 203.0.113.1").ok();
+    let join = "docker -H $HOST2 swarm join --token $(docker swarm join-token -q worker) 203.0.113.1";
+    shell.sh(&format!("{join} --advertise-addr fd00::2")).fails("IPv4");
+    shell.sh(join).ok();
+    let flags = "--network front -p 8080:80 -l skep.http=http://shop.test --constraint node.role==worker";
+    shell.sh(&format!("docker network create -d overlay front; docker service create -d {flags} skep/whoami")).ok();
+    // The requests enter on the first host, by the mesh and by the proxy.
+    let is_readable = || {
+        let capture = Capture::start(lab, 2);
+        for host in ["$NODE1:8080", "shop.test"] {
+            shell.soon(&format!("get -f {host}/{MARKER} && echo served"), "served");
+        }
+        eventually(LATER, "the capture is complete", || {
+            lab.on(1, &["bash", "-c", "echo >/dev/udp/203.0.113.2/9"]).ok();
+            capture.frames().iter().any(|frame| datagram(frame, 9).is_some())
+        });
+        String::from_utf8_lossy(&capture.frames().concat()).contains(MARKER)
+    };
+    assert!(!is_readable());
+
+    let load =
+        Load::start(2, Duration::from_millis(20), &[format!("{}:8080", lab.address(1)).parse().unwrap()], load::get);
+    shell.says("skep settings set network.encryption=off; skep doctor --swarm", "is not encrypted");
+    eventually(LATER, "the traffic is in the clear", is_readable);
+    lab.on(
+        2,
+        &["nft", "table ip closed { chain input { type filter hook input priority -1; udp dport 4790 drop; }; }"],
+    )
+    .ok();
+    shell.sh("skep settings set network.encryption=public").fails("4790/udp is closed from node1 to node2");
+    lab.on(2, &["nft", "delete table ip closed"]).ok();
+    shell.sh("skep settings set network.encryption=public; skep doctor --swarm").ok();
+    eventually(LATER, "the traffic is encrypted", || !is_readable());
+    shell.soon("skep network doctor", "No problems found");
+    let (answered, lost) = load.so_far();
+    assert!(answered > 0 && lost.is_empty(), "{lost:#?}");
 }

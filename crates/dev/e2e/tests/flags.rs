@@ -319,7 +319,7 @@ fn privileges_and_swap_can_be_set_through_the_api() {
     };
     let status = |service: &Service<'_>, key: &str| service.says(&format!("grep {key}: /proc/1/status | cut -f2"));
     // conformance: works | API: Privileges.NoNewPrivileges of a service
-    // conformance: works | API: Privileges.AppArmor of a service | skep has no AppArmor profile, so containers always run unconfined
+    // conformance: works | API: Privileges.AppArmor of a service | the default profile is `skep-default`
     let strict = made(
         "strict",
         json!({"NoNewPrivileges": true, "AppArmor": {"Mode": "disabled"}, "Seccomp": {"Mode": "default"}}),

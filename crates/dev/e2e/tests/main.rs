@@ -66,6 +66,7 @@ mod removal;
 mod resources;
 mod scheduling;
 mod secrets;
+mod security;
 mod services;
 mod settings;
 mod sharing;

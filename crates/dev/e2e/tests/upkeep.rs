@@ -159,3 +159,16 @@ fn a_bad_program_stops_at_the_first_host_which_gets_its_old_one_back() {
     assert!(!shell.lab.data_root(1).join("upgrade/upload").exists());
     assert_eq!(shell.sh(TASKS).ok(), tasks);
 }
+
+#[test]
+fn with_a_key_no_host_takes_a_file_that_another_has_signed_or_changed() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell
+        .sh("for key in own other; do minisign -GW -p $key.pub -s $key; done; skep settings set upgrade.key=@own.pub")
+        .ok();
+    let check = "skep swarm upgrade --dry-run skep";
+    shell.sh(&format!("cp $SKEP skep; echo >>skep; {check}")).fails("demands a signature");
+    shell.soon(&format!("minisign -Ss other -m skep; {check} --node node2"), "is not signed with the key");
+    shell.sh(&format!("minisign -Ss own -m skep; {check}")).ok();
+    shell.sh(&format!("echo >>skep; {check}")).fails("is not signed with the key");
+}

@@ -72,6 +72,28 @@ test("single sign-on gives the role of the user's groups", async () => {
   await sees("Sign in to skep");
 });
 
+test("an admin sets up a second factor, and signs in with a recovery code", async () => {
+  await signIn();
+  await open("Exposure");
+  await sees("second factor: ada");
+  await look("exposure");
+  await open("Profile");
+  await sees("ada (this session)");
+  await press("Set up your second factor");
+  const key = await page.locator("[name=NewKey]").inputValue();
+  await look("enrolment");
+  await confirm({ Password: "correct-horse", NewCode: sh(`oathtool --totp -b ${key}`).trim() }, "shown only now");
+  const [recovery] = (await page.getByRole("dialog").innerText()).match(/(\w{4}-){4}\w{4}/) ?? [""];
+  await look("recovery-codes");
+  await press("Close");
+  await sees("10 recovery codes left");
+  await press("Sign out");
+  await signIn();
+  await page.locator("[name=Code]").fill(recovery);
+  await press("Sign in");
+  await sees("9 recovery codes left");
+});
+
 test("the content policy lets no text become markup", async () => {
   page.removeAllListeners("console");
   await assert.rejects(page.evaluate("document.body.innerHTML = '<b>'"), /TrustedHTML/);

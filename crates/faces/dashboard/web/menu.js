@@ -61,7 +61,7 @@ const GROUPS = [
       { title: "Accounts", icon: "Users", needsAdmin: true },
       { title: "Tokens", icon: "KeyRound", needsAdmin: true },
       { title: "Exposure", icon: "CircleAlert", needsAdmin: true },
-{ title: "Settings", icon: "Settings", needsAdmin: true },
+      { title: "Settings", icon: "Settings", needsAdmin: true },
     ],
   ],
   ["", [{ title: "Profile", icon: "CircleUser" }]],

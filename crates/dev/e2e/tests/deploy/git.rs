@@ -284,3 +284,17 @@ fn a_rehearsal_runs_no_schedule_branch_alert_or_certificate_order_until_it_is_pr
         skep_e2e::eventually(skep_e2e::LATER, "production calls out", || listener.accept().is_ok());
     }
 }
+
+#[test]
+fn a_deploy_from_git_asks_only_for_the_logins_that_its_images_need() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", "services: {web: {image: used.test/web, pull_policy: never}}");
+    commit(&shop, "First");
+    shell.write("config.json", r#"{"credHelpers": {"used.test": "log", "other.test": "log"}}"#);
+    shell.write("docker-credential-log", "#!/bin/sh\ncat >>asked");
+    shell.sh("chmod +x docker-credential-log; docker tag busybox used.test/web").ok();
+    let plan =
+        format!("PATH=$PWD:$PATH DOCKER_CONFIG=. skep stack plan -p shop --with-registry-auth --git {}", serve(&shop));
+    shell.says(&plan, "web");
+    assert_eq!(shell.sh("cat asked").ok(), "used.test");
+}

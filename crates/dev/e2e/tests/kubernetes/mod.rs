@@ -3,7 +3,7 @@
 mod access;
 mod acme;
 mod api;
-mod cluster;
+pub(crate) mod cluster;
 mod deletions;
 mod drill;
 mod istio;

@@ -68,6 +68,10 @@ impl Inbox {
         }
     }
 
+    pub(crate) fn all(&self) -> String {
+        self.messages.lock().expect("no panic").concat()
+    }
+
     /// Waits for a message that has all these texts, and returns how many there are.
     #[track_caller]
     pub(crate) fn gets(&self, texts: &[&str]) -> usize {

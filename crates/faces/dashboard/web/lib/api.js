@@ -36,7 +36,9 @@ export async function send(path, options) {
   throw new Error(
     message === "page not found"
       ? "The node's skep is too old for this."
-      : String(message).replace(/^rpc error: .*? desc = /, ""), { cause: response.status });
+      : String(message).replace(/^rpc error: .*? desc = /, ""),
+    { cause: response.status },
+  );
 }
 
 /** @param {Response} response */

@@ -32,8 +32,11 @@ export function Accounts() {
       [roleField(Role), field("Password", { ...NEW_PASSWORD, required: false, placeholder: "unchanged" })],
       (it) => post(url`/skep/accounts/${Name}`, { Role: it.Role, Password: it.Password || null }),
     ),
-    RecoveryCodes !== undefined && action("Reset", `the second factor of ${Name}`, "Its sessions end, and its password alone signs in.", () => remove(url`/skep/accounts/${Name}/second-factor`)),
-action("Remove", Name, "Its sessions end. Without any account the dashboard is off.", () =>
+    RecoveryCodes !== undefined &&
+      action("Reset", `the second factor of ${Name}`, "Its sessions end, and its password alone signs in.", () =>
+        remove(url`/skep/accounts/${Name}/second-factor`),
+      ),
+    action("Remove", Name, "Its sessions end. Without any account the dashboard is off.", () =>
       remove(url`/skep/accounts/${Name}`),
     ),
   ];
@@ -42,7 +45,12 @@ action("Remove", Name, "Its sessions end. Without any account the dashboard is o
       "Accounts",
       action("Create", "an account", fields, (values) => post("/skep/accounts", values)),
     ),
-    table("accounts", useGet("/skep/accounts", swarm.Index), [...COLUMNS, ["Second factor", (it) => (it.RecoveryCodes === undefined ? "no" : "yes")]], actions),
+    table(
+      "accounts",
+      useGet("/skep/accounts", swarm.Index),
+      [...COLUMNS, ["Second factor", (it) => (it.RecoveryCodes === undefined ? "no" : "yes")]],
+      actions,
+    ),
   ];
 }
 
@@ -70,12 +78,15 @@ export function Tokens() {
 }
 
 export function Exposure() {
-/** @type {{ data?: Json[], error?: string }} */
-const { data, error } = useGet("/skep/exposure", swarm.Index);
-const rows = data?.map(({ Check, Subject, Says, Advice }) => html`<li><div><b>${Check}: ${Subject}</b><p>${Says}</p><p class="dim">${Advice}</p></div></li>`);
-const none = empty("Check", "Nothing exposed was found.", "Firewalls and plain containers are not checked.");
-const list = rows?.length ? html`<ul class="card list">${rows}</ul>` : none;
-return [heading("Exposure"), data ? list : loading(error)];
+  /** @type {{ data?: Json[], error?: string }} */
+  const { data, error } = useGet("/skep/exposure", swarm.Index);
+  const rows = data?.map(
+    ({ Check, Subject, Says, Advice }) =>
+      html`<li><div><b>${Check}: ${Subject}</b><p>${Says}</p><p class="dim">${Advice}</p></div></li>`,
+  );
+  const none = empty("Check", "Nothing exposed was found.", "Firewalls and plain containers are not checked.");
+  const list = rows?.length ? html`<ul class="card list">${rows}</ul>` : none;
+  return [heading("Exposure"), data ? list : loading(error)];
 }
 
 /** Titles of the groups of settings, by the first part of their keys. */

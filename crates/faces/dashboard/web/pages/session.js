@@ -15,9 +15,9 @@ const PASSWORD = { type: "password", autocomplete: "current-password" };
 /** @type {(path: string, body: Json) => Promise<void>} */
 async function signIn(path, body) {
   const { CSRF, RecoveryCodes } = await post(path, body);
-localStorage.setItem("csrf", CSRF);
-await identify();
-if (RecoveryCodes) showRecoveryCodes(RecoveryCodes);
+  localStorage.setItem("csrf", CSRF);
+  await identify();
+  if (RecoveryCodes) showRecoveryCodes(RecoveryCodes);
 }
 
 async function goToProvider() {
@@ -43,13 +43,14 @@ export async function resume() {
 export function SignIn({ problem }) {
   const [error, setError] = useState(problem);
   const [more, setMore] = useState(/** @type {Content} */ (null));
-/** @param {Json} values */
-const submit = (values) => signIn("/skep/sign-in", values).catch(async (refusal) => {
-if (refusal.cause === NEEDS_CODE) setMore(codeField());
-else if (refusal.cause === NEEDS_ENROLMENT) setMore(await enrolmentFields(values.Name));
-else throw refusal;
-});
-const hasOidc = useGet("/skep/sign-in").data?.OIDC;
+  /** @param {Json} values */
+  const submit = (values) =>
+    signIn("/skep/sign-in", values).catch(async (refusal) => {
+      if (refusal.cause === NEEDS_CODE) setMore(codeField());
+      else if (refusal.cause === NEEDS_ENROLMENT) setMore(await enrolmentFields(values.Name));
+      else throw refusal;
+    });
+  const hasOidc = useGet("/skep/sign-in").data?.OIDC;
   const oidc = hasOidc && button("Single sign-on", () => goToProvider().catch((it) => setError(messageOf(it))));
   return html`
     <main class="card sign-in">
@@ -75,15 +76,19 @@ export function applyTheme(theme = localStorage.getItem("theme") ?? "") {
 }
 
 function SecondFactor() {
-const left = useGet("/skep/session").data?.RecoveryCodes;
-const isOn = left !== undefined;
-const verb = isOn ? "Replace" : "Set up";
-const Name = user.Name.slice("account ".length);
-const open = async () => ask({ title: `${verb} your second factor`, verb,
-body: [field("Password", PASSWORD), isOn && codeField(), await enrolmentFields(Name), "Your other sessions end."],
-run: (values) => signIn("/skep/sign-in", { ...values, Name }) });
-const state = isOn ? `on, with ${left} recovery codes left` : "off";
-return html`<p>Second factor: ${state}. ${reviewButton(verb, open, "your second factor")}</p>`;
+  const left = useGet("/skep/session").data?.RecoveryCodes;
+  const isOn = left !== undefined;
+  const verb = isOn ? "Replace" : "Set up";
+  const Name = user.Name.slice("account ".length);
+  const open = async () =>
+    ask({
+      title: `${verb} your second factor`,
+      verb,
+      body: [field("Password", PASSWORD), isOn && codeField(), await enrolmentFields(Name), "Your other sessions end."],
+      run: (values) => signIn("/skep/sign-in", { ...values, Name }),
+    });
+  const state = isOn ? `on, with ${left} recovery codes left` : "off";
+  return html`<p>Second factor: ${state}. ${reviewButton(verb, open, "your second factor")}</p>`;
 }
 
 export function Profile() {

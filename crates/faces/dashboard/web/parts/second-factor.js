@@ -10,11 +10,14 @@ import { dateColumn, table } from "./table.js";
 /** Width of the light border that scanners need, in squares. */
 const BORDER = 4;
 
-export const codeField = () => field("Code", { autocomplete: "one-time-code", placeholder: "from your app, or a recovery code" });
+export const codeField = () =>
+  field("Code", { autocomplete: "one-time-code", placeholder: "from your app, or a recovery code" });
 
 /** @param {string[]} rows */
 function qrCode(rows) {
-  const squares = rows.flatMap((row, y) => [...row].map((it, x) => (it === "#" ? `M${x + BORDER} ${y + BORDER}h1v1h-1z` : "")));
+  const squares = rows.flatMap((row, y) =>
+    [...row].map((it, x) => (it === "#" ? `M${x + BORDER} ${y + BORDER}h1v1h-1z` : "")),
+  );
   const size = rows.length + 2 * BORDER;
   return html`
     <svg viewBox="0 0 ${size} ${size}" width="220" height="220" role="img" aria-label="QR code" shape-rendering="crispEdges">
@@ -34,7 +37,13 @@ export async function enrolmentFields(name) {
 
 /** @param {string[]} codes */
 export const showRecoveryCodes = (codes) =>
-  ask({ title: "Recovery codes", body: ["Keep them apart from your device. Each signs you in once, and they are shown only now.", copyable(codes.join("\n"))] });
+  ask({
+    title: "Recovery codes",
+    body: [
+      "Keep them apart from your device. Each signs you in once, and they are shown only now.",
+      copyable(codes.join("\n")),
+    ],
+  });
 
 /** @type {Column<Json>[]} */
 const COLUMNS = [
@@ -48,5 +57,6 @@ const COLUMNS = [
 export const Sessions = () => [
   html`<h2>Sessions</h2>`,
   table("sessions", useGet("/skep/sessions", swarm.Index), COLUMNS, ({ ID, User }) =>
-    action("End", `session ${ID}`, `${User} must sign in again there.`, () => remove(url`/skep/sessions/${ID}`))),
+    action("End", `session ${ID}`, `${User} must sign in again there.`, () => remove(url`/skep/sessions/${ID}`)),
+  ),
 ];

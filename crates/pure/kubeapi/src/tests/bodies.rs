@@ -101,3 +101,10 @@ fn quantities_are_normalised_and_rounded_up() {
         assert_eq!(quantity::units(&Value::from(wrong)), None, "{wrong}");
     }
 }
+
+#[test]
+fn aliases_cannot_make_a_small_body_large() {
+    let body = |count: usize| format!("a: &a [{}]\nb: [{}]", "1,".repeat(1000), "*a,".repeat(count));
+    assert!(decode::body(YAML, body(5).as_bytes()).is_ok());
+    assert!(decode::body(YAML, body(50).as_bytes()).is_err());
+}

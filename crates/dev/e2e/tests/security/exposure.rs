@@ -1,0 +1,23 @@
+//! `skep doctor --swarm`.
+
+use crate::deploy::project::{Project, has};
+use crate::operations::setup::swarm;
+
+#[test]
+fn the_doctor_names_each_open_door_until_it_is_closed() {
+    const SHOP: &str = "
+services:
+  db: {image: skep/whoami, ports: ['15432:5432']}
+  local: {image: skep/whoami, ports: ['127.0.0.1:6379:6379', '8095:80']}
+  agent: {image: skep/whoami, volumes: ['/var/run/docker.sock:/s:ro']}
+  vpn: {image: skep/whoami, privileged: true}";
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", SHOP);
+    shop.deploy(0);
+    shop.exits(0, "skep token create endless; skep token create brief --ttl 1h");
+    let report = shop.exits(1, "skep doctor --swarm");
+    has(&report, &["Port 15432 leads to PostgreSQL", "shop_agent", "shop_vpn", "ada", "skep token rm endless"]);
+    assert_eq!(report.matches("->").count(), 5, "{report}");
+    shop.exits(0, "skep stack rm shop; skep token rm endless; skep account rm ada");
+    shell.soon("skep doctor --swarm && echo well", "well");
+}

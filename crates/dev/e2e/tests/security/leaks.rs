@@ -1,0 +1,157 @@
+//! Plants secrets in every way, lets their users fail, and searches all that the lesser roles can read.
+//!
+//! The routes are those of `routes.txt`, which a unit test keeps complete, and those of Kubernetes' discovery.
+
+use std::collections::BTreeSet;
+
+use crate::deploy::project::Project;
+use crate::kubernetes::cluster::Cluster;
+use crate::operations::setup::{ACCOUNT, CREATE, Inbox};
+
+/// Every value has the mark, which is `$M` in scripts. The other patterns are its three forms in base64.
+const SEARCH: &str = "grep -raoE '(PlantedSecret|UGxhbnRlZFNlY3Jl|YW50ZWRTZWNy|bGFudGVkU2VjcmV0).{0,60}'";
+
+const BANK: &str = r#"
+x-box: &box {image: busybox, secrets: [file, variable], stop_signal: KILL}
+services:
+  db:
+    <<: *box
+    command: [sh, -c, 'exec sh -c "sleep 1d; true" --password=$$(cat /run/secrets/file)']
+    volumes: ['./conf:/c:ro', 'data:/d']
+  built: {build: {context: ., secrets: [file]}, command: sleep 1d}
+  crash: {<<: *box, command: 'false', restart: always}
+  typo: {<<: *box, command: /run/secrets/file, restart: always}
+volumes: {data: }
+secrets: {file: {file: key}, variable: {environment: KEY}}"#;
+
+/// Settings of a pod's container that has the Secret `key` as the variable `KEY`.
+const PODS: [(&str, &str); 6] = [
+    ("word", "command: ['serve --password=$(KEY)']"),
+    ("path", "command: ['/$(KEY)']"),
+    ("argument", "command: [sh, -c, 'sleep 1d; true', '$(KEY)']"),
+    ("part", "command: [sleep, 1d], volumeMounts: [{name: work, mountPath: /w, subPathExpr: '$(UP)'}]"),
+    ("probe", "command: [sleep, 1d], readinessProbe: {periodSeconds: 1, exec: {command: ['$(KEY)']}}"),
+    ("shared", "command: ['serve $(KEY)']"),
+];
+
+/// Each line is run by itself. Those with `!` are refused.
+const PLANTING: &str = r#"
+skep proxy set $ACME.caserver=http://$DEAD $ACME.eab.kid=a $ACME.eab.hmacencoded=$M $ACME.dnschallenge.hook=http://$DEAD/$M
+cd bank; echo $M-file >key; echo $M-conf >conf; echo KEY=$M-variable >.env; skep deploy -d
+cd bank; echo $M-other >key; skep deploy -d
+echo $M-plain | docker secret create plain -
+echo "{{ $M }}" | docker secret create --template-driver golang template -
+echo '{{ secret "plain" | secret }}' | docker config create --template-driver golang template -
+$CREATE --name template --secret template busybox true
+$CREATE --name config --secret plain --config template busybox true
+echo $M-users | docker secret create -l skep.proxy=file users -
+echo $M-first | docker secret create rotated -; echo $M-next | skep secret set rotated -
+! echo $M-pem | docker secret create -l skep.proxy=certificate pem -
+$CREATE -l skep.http=shop.example.com -l traefik.http.middlewares.door.basicauth.usersfile=users skep/whoami
+mkdir login; echo "{\"auths\": {\"$DEAD\": {\"auth\": \"$(printf u:$M | base64)\"}}}" >login/config.json
+DOCKER_CONFIG=login $CREATE --name pulled --with-registry-auth $DEAD/private
+echo $M-password | skep account create bob --role read-only --password-stdin
+skep settings set oidc.issuer=https://$DEAD oidc.client-secret=$M-oidc alerts.heartbeat=http://$DEAD/$M-beat
+skep settings set alerts.slack=http://$DEAD/$M-slack alerts.smtp=smtp://u:$M@$DEAD alerts.mail-to=a@a.test
+echo $M-git >git; ! timeout 3 $SKEP deploy -p git --git http://$DEAD/a --git-credentials-file git
+! AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=$M timeout 3 $SKEP backup target set s3:http://$DEAD/bucket
+kubectl create secret generic key --from-literal=KEY=$M-pod --from-literal=UP=../$M --from-literal=auth=$M --save-config
+kubectl create secret generic tls --type kubernetes.io/tls --from-literal=tls.crt=$M --from-literal=tls.key=$M
+kubectl create secret docker-registry pull --docker-server $DEAD --docker-username u --docker-password $M
+kubectl run pull --image $DEAD/private --overrides '{"spec": {"imagePullSecrets": [{"name": "pull"}]}}'
+kubectl create ingress door --rule 'pod.test/*=web:80,tls=tls' $NGINX/auth-type=basic $NGINX/auth-secret=key
+"#;
+
+fn plant(cluster: &Cluster, inbox: &Inbox) {
+    const VARIABLES: &str = "M=PlantedSecret DEAD=$NODE1:9 ACME=certificatesresolvers.default.acme
+        NGINX=--annotation=nginx.ingress.kubernetes.io";
+    cluster
+        .sh(&format!("{ACCOUNT}; skep settings set alerts.delay=1s alerts.webhook=http://$MACHINE:{}", inbox.port))
+        .ok();
+    Project::new(cluster, "bank", BANK)
+        .write("Dockerfile", "FROM busybox\nRUN --mount=type=secret,id=file wc /run/secrets/file");
+    for line in PLANTING.lines() {
+        cluster.sh(&format!("{VARIABLES} CREATE='{CREATE}'; {line}")).ok();
+    }
+    for (name, settings) in PODS {
+        let pod = format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{shareProcessNamespace: {},
+              volumes: [{{name: work, emptyDir: {{}}}}], containers: [{{name: c, image: busybox, imagePullPolicy: Never,
+              envFrom: [{{secretRef: {{name: key}}}}], {settings}}}]}}}}",
+            name == "shared"
+        );
+        cluster.kubectl_with_input(&["apply", "-f", "-"], &format!("---\n{pod}")).ok();
+    }
+}
+
+/// Returns every route of the Docker API with every object that it can name.
+fn docker_paths(cluster: &Cluster) -> BTreeSet<String> {
+    const QUERIES: [&str; 2] =
+        ["stream=0&one-shot=1", "stream=0&one-shot=1&stdout=1&stderr=1&all=1&since=1&q=a&from=1&to=2"];
+    let objects = [
+        ("containers/{", "docker ps -aq"),
+        ("services/{", "docker service ls -q"),
+        ("tasks/{", "docker node ps -q"),
+        ("secrets/{", "docker secret ls -q"),
+        ("configs/{", "docker config ls -q"),
+        ("images/{", "docker images -aq"),
+        ("volumes/{", "docker volume ls -q"),
+        ("stacks/{", "echo bank default"),
+        ("", "echo node1"),
+    ]
+    .map(|(part, script)| (part, cluster.sh(script).ok()));
+    let lines = include_str!("../operations/routes.txt").lines().filter(|line| line.starts_with('/'));
+    // That route would ask a registry.
+    let routes = lines.filter_map(|line| line.split(' ').next()).filter(|route| !route.starts_with("/distribution"));
+    let mut paths = BTreeSet::new();
+    for route in routes {
+        let (_, names) = objects.iter().find(|(part, _)| route.contains(part)).expect("the last fits all");
+        for name in names.split_whitespace() {
+            let path =
+                Vec::from_iter(route.split('/').map(|part| if part.starts_with('{') { name } else { part })).join("/");
+            paths.extend(QUERIES.map(|query| format!("{path}?{query}")));
+        }
+    }
+    paths
+}
+
+/// Saves the answers that `$ROLE` gets. The time limit ends the streams.
+const READING: &str = "set +e; socket=${DOCKER_HOST#unix://}
+    curl -sNZ --parallel-max 6 -m 4 -K requests --unix-socket ${socket%/*}/skep/readonly.sock \\
+        --oauth2-bearer $(skep token create $NAME --role $ROLE)
+    skep kubeconfig --role $ROLE >$NAME; export KUBECONFIG=$NAME; exec >seen/$NAME-kubernetes 2>&1
+    for kind in $(kubectl api-resources --verbs list -o name); do kubectl get -A -o json $kind; done
+    kubectl describe -n default pods
+    for pod in $(kubectl get -n default pods -o name); do kubectl logs -n default $pod; done";
+
+#[test]
+fn no_lesser_role_log_or_alert_has_a_planted_secret() {
+    let cluster = Cluster::new(1, 0);
+    let inbox = Inbox::start(&cluster.lab, Inbox::http);
+    plant(&cluster, &inbox);
+    for failing in ["bank", "template", "config", "word"] {
+        cluster.soon("skep alert ls", failing);
+    }
+    inbox.gets(&["bank"]);
+    cluster.soon(&format!("docker top bank_db.1 >of-admin; {SEARCH} of-admin"), "Planted");
+
+    cluster.sh("mkdir seen").ok();
+    let paths = docker_paths(&cluster);
+    for (name, role) in [("viewer", "read-only"), ("stranger", "operator:shop")] {
+        let requests = paths
+            .iter()
+            .map(|path| format!("url=\"http://d{path}\"\noutput=\"seen/{name}{}\"\n", path.replace('/', "_")));
+        cluster.write("requests", &String::from_iter(requests));
+        cluster.sh(&format!("NAME={name} ROLE={role}; {READING}"));
+    }
+    cluster.write("seen/alerts", &inbox.all());
+    cluster
+        .sh(&format!(
+            "cd seen; skep timeline >timeline; root={}; cp $root/audit.log $root/../*.log .",
+            cluster.lab.data_root(1).display()
+        ))
+        .ok();
+    cluster.sh("cd seen; grep -q 'not found in' viewer_tasks*; grep -q 'not found in' viewer-kube*; grep -q Processes stranger_*").ok();
+    let found = cluster.sh(&format!("{SEARCH} seen")).stdout;
+    assert!(found.is_empty(), "{found}");
+}

@@ -1,0 +1,33 @@
+//! An operator's images.
+
+use crate::deploy::project::{DEPLOY, Project, has};
+use crate::operations::setup::{CREATE, swarm};
+
+#[test]
+fn an_operator_gets_the_build_of_another_stack_by_no_id_or_name() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let bank = Project::new(
+        &shell,
+        "bank",
+        "services: {db: {build: ., image: second-tag, command: sleep 1d, volumes: ['./site:/s:ro']}}",
+    );
+    bank.write("Dockerfile", "FROM busybox\nRUN touch /private");
+    bank.write("site/large", &"x".repeat(1_500_000));
+    bank.deploy(0);
+    assert_eq!(shell.sh("docker images -aq -f dangling=true").ok(), "", "the files are not listed");
+    let id = shell.sh("docker images -q --no-trunc second-tag").ok();
+    shell.sh(&format!("printf 'FROM busybox\nENV A=b' | docker build -t by-hand -; {CREATE} by-hand sleep 1d")).ok();
+    let token = shell.sh("skep token create ci --role operator:shop").ok();
+    let shop = Project::new(&shell, "shop", "services: {web: {image: $IMAGE, pull_policy: never, command: sleep 1d}}");
+    shell.write("config.json", &format!(r#"{{"HttpHeaders":{{"Authorization":"Bearer {token}"}}}}"#));
+    let operator = "export DOCKER_CONFIG=.. DOCKER_HOST=tcp://$NODE1:443 DOCKER_TLS_VERIFY=1 NO_PROXY=*;";
+    let create = format!("{operator} {CREATE} -l com.docker.stack.namespace=shop --name shop_a");
+    for image in
+        [&id, &id[..19], &format!("busybox@{id}"), &format!("skep.internal/shop/a@{id}"), "second-tag", "by-hand"]
+    {
+        has(&shop.exits(1, &format!("{create} {image}")), &["an admin must first"]);
+        shop.exits(1, &format!("{operator} IMAGE={image} {DEPLOY}"));
+    }
+    shell.sh("docker tag second-tag skep.internal/shop/lent").ok();
+    shop.exits(0, &format!("{operator} IMAGE=skep.internal/shop/lent {DEPLOY}"));
+}
