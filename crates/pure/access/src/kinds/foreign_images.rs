@@ -86,7 +86,7 @@ impl<'a> Known<'a> {
             names.extend(spec.task.named_images());
             for image in spec.task.images() {
                 match builder(image) {
-                    Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image)),
+                    Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image).filter(|_| is_own)),
                     Some(_) => known.foreign.extend(pin_of(image)),
                     None => known.foreign.extend((is_bare_id(image) && !is_own).then_some(image)),
                 }

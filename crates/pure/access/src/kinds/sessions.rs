@@ -2,7 +2,7 @@
 
 use skep_model::access::{Account, EndedSession, OpenSession, SecondFactor};
 use skep_model::resource::{Resource, Stored};
-use skep_store::{Change, LookupError, View};
+use skep_store::{Change, Format, LookupError, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -39,7 +39,9 @@ pub(crate) fn record(request: &Request<'_>, id: &str, session: &OpenSession) -> 
     let mut earlier = Vec::from_iter(view.all::<OpenSession>().filter(|open| open.spec.user == session.user));
     earlier.sort_by_key(|open| std::cmp::Reverse(open.spec.began));
     let ended = earlier.iter().skip(MAX_SESSIONS - 1).flat_map(|open| ending(view, open));
-    let changes = ended.chain([view.put(Resource::new(id, session.clone()))]).collect();
+    // During an upgrade, a mere sign-in must not keep the managers from going back.
+    let is_listed = view.needs().managers >= Format::THIRD;
+    let changes = ended.chain(is_listed.then(|| view.put(Resource::new(id, session.clone())))).collect();
     Admitted { audit: Vec::new(), ..request.admit_as("", "", changes) }
 }
 
