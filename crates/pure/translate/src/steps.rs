@@ -56,7 +56,7 @@ fn job(
 ) -> Result<ServiceWish> {
     let mut wish = service.wish.clone();
     let ServiceSpec { mut labels, mut task, mode, .. } = wish.spec;
-    labels.retain(|key, _| key == STACK_LABEL || key == SCOPE_LABEL);
+    labels.retain(|key, _| key == STACK_LABEL || key == SCOPE_LABEL || key == skep_model::user_namespace::LABEL);
     task.pod = None;
     let mode = if is_init { mode } else { Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 } };
     if is_init {

@@ -52,7 +52,7 @@ fn a_service_has_ids_of_its_own_while_its_volume_keeps_its_owners() {
 }
 
 #[test]
-fn the_folders_above_a_nested_mount_belong_to_the_containers_root() {
+fn steps_and_the_folders_above_a_nested_mount_are_in_the_user_namespace() {
     const BLOG: &str = "
 services:
   web:
@@ -61,6 +61,7 @@ services:
     labels: [skep.userns=true]
     volumes: ['site:/www', 'uploads:/www/content/uploads', './key:/www/conf/key:ro', 'uploads:/cache/a/b']
     tmpfs: [/cache]
+    pre_start: [{command: grep 65535 /proc/self/uid_map}, {command: grep 65535 /proc/self/uid_map, per_replica: true}]
 volumes: {site: , uploads: }";
     let Some(shell) = swarm(1, 0) else { return };
     let blog = Project::new(&shell, "blog", BLOG);
