@@ -188,6 +188,8 @@ fn hosts_with_public_addresses_encrypt_by_default_and_the_switch_loses_no_reques
         String::from_utf8_lossy(&capture.frames().concat()).contains(MARKER)
     };
     assert!(!is_readable());
+    let doctor = lab.on(2, &[&skep_e2e::skep_binary().to_string_lossy(), "doctor"]).stdout;
+    assert!(doctor.contains("4790 are free or skep's"), "{doctor}");
 
     let load =
         Load::start(2, Duration::from_millis(20), &[format!("{}:8080", lab.address(1)).parse().unwrap()], load::get);
@@ -205,4 +207,20 @@ fn hosts_with_public_addresses_encrypt_by_default_and_the_switch_loses_no_reques
     shell.soon("skep network doctor", "No problems found");
     let (answered, lost) = load.so_far();
     assert!(answered > 0 && lost.is_empty(), "{lost:#?}");
+}
+
+#[test]
+fn a_host_that_joins_with_the_port_of_encryption_closed_is_an_alert() {
+    const CLOSED: &str =
+        "table ip closed { chain input { type filter hook input priority -1; udp dport 4790 drop; }; }";
+    let Some(shell) = Shell::of(Lab::hosts(2)) else { return };
+    shell
+        .sh("docker swarm init --advertise-addr $NODE1; skep settings set network.encryption=always alerts.delay=1s")
+        .ok();
+    shell.lab.on(2, &["nft", CLOSED]).ok();
+    shell.sh("docker -H $HOST2 swarm join --token $(docker swarm join-token -q worker) $NODE1").ok();
+    let has_alert = || shell.sh("skep alert ls").ok().contains("4790/udp is closed from node1 to node2");
+    eventually(Duration::from_mins(2), "the alert", has_alert);
+    shell.lab.on(2, &["nft", "delete table ip closed"]).ok();
+    eventually(Duration::from_mins(2), "its end", || !has_alert());
 }

@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 
 use crate::remote::calls;
-use crate::routes::task_commands;
+use crate::routes::{doctor, task_commands};
 use crate::state::ServerState;
 
 pub(crate) fn start(state: &ServerState) {
@@ -27,6 +27,11 @@ pub(crate) fn start(state: &ServerState) {
     tokio::spawn(
         state.stop().clone().run_until_cancelled_owned(skep_observer::run_commands(state.node().clone(), execute)),
     );
+    let probing = state.clone();
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(async move {
+        let probe = || doctor::probe_tunnel_port(probing.clone()).boxed();
+        skep_observer::watch_tunnel_port(probing.observer(), &probe).await;
+    }));
     let alerting = state.clone();
     tokio::spawn(
         async move { alerting.stop().run_until_cancelled(skep_observer::send_alerts(alerting.observer())).await },

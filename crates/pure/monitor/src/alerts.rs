@@ -175,6 +175,7 @@ pub fn cause_of(view: &View, key: &str) -> (String, String) {
             pair(&format!("nodes/{}", node.id), &format!("timeline {name}"))
         }
         "volume" | "standby" => pair(&format!("volumes/{name}"), "volume ls"),
+        "network" => pair("nodes", "network doctor"),
         "backup" => pair("backups", "backup status"),
         "certificate" => pair("domains", "proxy certificates"),
         _ => pair("timeline", "timeline"),

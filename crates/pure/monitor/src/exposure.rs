@@ -15,8 +15,9 @@ use skep_model::volume::database;
 use skep_store::View;
 
 /// The usual ports of servers that hold data, and are not made for strangers.
-const DATA_PORTS: [(u16, &str); 12] = [
+const DATA_PORTS: [(u16, &str); 13] = [
     (1433, "SQL Server"),
+    (2375, "Docker's API"),
     (2379, "etcd"),
     (3306, "MySQL"),
     (5432, "PostgreSQL"),
@@ -52,6 +53,10 @@ pub fn find(view: &View) -> Vec<Exposure> {
         let (name, containers) = (&service.spec.name, || service.spec.task.containers());
         found.extend(containers().find_map(|container| mounted_socket(name, container)));
         found.extend(containers().find_map(|container| root_on_host(name, container)));
+        if service.spec.task.lifecycles().flat_map(|lifecycle| lifecycle.hooks()).any(|hook| hook.is_privileged) {
+            let says = "A privileged hook runs the container's programs, which a break-in can change.";
+            found.push(exposure("privileged", name, says, "Remove `privileged` from the hook."));
+        }
     }
     for account in
         view.all::<Account>().filter(|account| account.spec.role == Role::Admin && account.spec.second_factor.is_none())

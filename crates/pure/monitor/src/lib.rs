@@ -29,6 +29,7 @@ mod services;
 pub mod stacks;
 pub mod timeline;
 mod traffic;
+pub mod tunnel_port;
 mod verdict;
 pub mod volumes;
 

@@ -56,6 +56,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     present.extend(notifier.failing_channels());
+    present.extend(skep_os::locked(&observer.tunnel_port).problem());
     present.extend(skep_monitor::alerts::gaps_in_backups(&view));
     let leads = observer.leads();
     let before = notifier.firing_at_start(&view);

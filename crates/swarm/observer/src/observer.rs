@@ -11,6 +11,7 @@ use skep_model::timeline::TimelineEntry;
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};
 use skep_monitor::timeline::Query;
+use skep_monitor::tunnel_port::TunnelPort;
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
 use skep_os::{blocking, locked};
@@ -31,6 +32,7 @@ pub struct Observer {
     timeline: Mutex<Option<Arc<TimelineFiles>>>,
     /// Signals that the timeline has entries that other managers may lack.
     pub(crate) recorded: Notify,
+    pub(crate) tunnel_port: Mutex<TunnelPort>,
 }
 
 impl Observer {
@@ -45,6 +47,7 @@ impl Observer {
             wanted: Notify::new(),
             timeline: Mutex::default(),
             recorded: Notify::new(),
+            tunnel_port: Mutex::default(),
         }
     }
 

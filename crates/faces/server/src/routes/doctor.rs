@@ -63,6 +63,11 @@ pub(super) async fn check_encryption(state: &ServerState, value: &str) -> Result
     Ok(state.node().check_encryption(&asked)?)
 }
 
+pub(crate) async fn probe_tunnel_port(state: ServerState) -> Vec<ProbedHost> {
+    let view = state.node().view().unwrap_or_default();
+    ask_all(&state, skep_control::doctor::requests_for_encryption(&view, rand::random())).await
+}
+
 async fn ask_all(state: &ServerState, requests: Vec<(ProbedHost, ProbeRequest)>) -> Vec<ProbedHost> {
     let (mut asked, requests): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
     // Connect to all hosts before the first request is sent: every host must be there to receive the others' packets.

@@ -223,7 +223,9 @@ fn ports(processes: &BTreeMap<u32, Process>) -> Vec<Port> {
         let (holder, is_ours) = match holder {
             None => ("the kernel's VXLAN".to_owned(), true),
             Some(None) => ("another program".to_owned(), false),
-            Some(Some((pid, process))) => (format!("{}, process {pid}", process.name), process.name == "skep"),
+            Some(Some((pid, process))) => {
+                (format!("{}, process {pid}", process.name), ["skep", "skep-tunnel"].contains(&&*process.name))
+            }
         };
         Port { number, protocol, holder, is_ours }
     };
