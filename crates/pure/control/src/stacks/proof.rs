@@ -72,8 +72,9 @@ pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&
         |task: &Arc<Task>| view.is_up(task) && task.spec_version != service.spec_version && Some(&task.id) != replaced;
     view.service(&service.id)
         .is_some_and(|stored| stored.spec_version == service.spec_version && release_of(view, stored).is_some())
-        && (is_served(service) || is_backend())
         && view.tasks_of_service(&service.id).any(stays)
+// Last, because it reads the whole stack.
+&& (is_served(service) || is_backend())
 }
 
 /// Whether the deploy need not wait for the service's verdict any longer. Its tasks have run since `all_run_since`.
