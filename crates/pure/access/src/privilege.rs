@@ -24,7 +24,7 @@ use skep_model::service::{Mode, Protocol, PublishMode, ServiceSpec};
 use skep_model::task::{AppArmor, ContainerSpec, LogDriver, Mount, MountKind, Privileges, Seccomp};
 use skep_model::volume::mounts::wider_folders;
 use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
-use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId};
+use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId, user_namespace};
 use skep_routes::selection;
 use skep_store::View;
 
@@ -114,6 +114,9 @@ pub(crate) enum ContainerPrivilege<'a> {
     Ulimit(&'a Ulimit),
     SecurityOptions(&'a Privileges),
     Host(HostAccess<'a>),
+    /// A setting that a user namespace would tame counts twice without one. So an operator can add the namespace, but
+    /// not remove it.
+    AsHostsRoot(Box<Self>),
     /// A hook with all capabilities.
     Hook(&'a Hook),
     /// The part of a privileged mount that a pod sees. Without it, the pod would see all.
@@ -165,6 +168,7 @@ impl fmt::Display for ContainerPrivilege<'_> {
             Self::Ulimit(limit) => write!(f, "the ulimit {}", limit.name),
             Self::SecurityOptions(_) => f.write_str("these security options"),
             Self::Host(access) => access.fmt(f),
+            Self::AsHostsRoot(setting) => write!(f, "{setting} without a user namespace"),
             Self::Subpath { mount, .. } => write!(f, "this part of {}", mount.source),
             Self::Namespace(name) => write!(f, "the namespace {name}"),
             Self::Hook(_) => f.write_str("this privileged hook"),
@@ -204,6 +208,7 @@ impl<'a> Boundary<'a> {
         let hooks = spec.task.lifecycles().flat_map(|lifecycle| lifecycle.hooks()).filter(|hook| hook.is_privileged);
         let mut found = Vec::from_iter(settings.chain(hooks.map(ContainerPrivilege::Hook)).map(placed));
         found.extend(self.setup_privileges(spec).into_iter().map(placed));
+        found.extend(self.privileges_as_hosts_root(spec).map(placed));
         found.extend(self.network_privileges(spec));
         found.extend(port_privileges(spec));
         found.extend(container_names(spec).filter(|name| self.may_mean_another(name)).map(Privilege::ContainerName));
@@ -237,6 +242,22 @@ impl<'a> Boundary<'a> {
         let generic = spec.task.resources.iter().flat_map(|resources| &resources.generic);
         found.extend(generic.map(Privilege::GenericResource));
         found
+    }
+
+    fn privileges_as_hosts_root(self, spec: &'a ServiceSpec) -> impl Iterator<Item = ContainerPrivilege<'a>> {
+        use ContainerPrivilege::{AsHostsRoot, Capability, Hook, Host, SecurityOptions};
+        let has_hosts_ids = |container: &&ContainerSpec| {
+            container.extras.as_ref().is_none_or(|extras| extras.userns_mode != user_namespace::PRIVATE)
+        };
+        let any_has = spec.task.containers().any(|container| has_hosts_ids(&container));
+        let hooks = spec.task.lifecycles().flat_map(|lifecycle| lifecycle.hooks());
+        spec.task
+            .containers()
+            .filter(has_hosts_ids)
+            .flat_map(move |container| self.container_privileges(spec, container))
+            .filter(|setting| matches!(setting, Capability(_) | SecurityOptions(_) | Host(_)))
+            .chain(hooks.filter(move |hook| any_has && hook.is_privileged).map(Hook))
+            .map(|setting| AsHostsRoot(Box::new(setting)))
     }
 
     fn container_privileges(self, spec: &'a ServiceSpec, container: &'a ContainerSpec) -> Vec<ContainerPrivilege<'a>> {

@@ -105,7 +105,7 @@ fn open_databases(view: &View, service: &Service) -> Vec<Exposure> {
         let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
         let says = format!("{port} leads to {server}, for everybody who reaches a host.");
         let advice =
-            format!("Do not publish it: services need no port, and you have `skep port-forward {name} {target}`.");
+            format!("Do not publish it: services need no port, and you have `skep port-forward {name}.1 {target}`.");
         Some(exposure("database", name, says, advice))
     };
     ports.filter_map(finding).collect()

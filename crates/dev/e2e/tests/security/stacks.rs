@@ -1,4 +1,4 @@
-//! An operator's images.
+//! An operator's images and user namespaces.
 
 use crate::deploy::project::{DEPLOY, Project, has};
 use crate::operations::setup::{CREATE, swarm};
@@ -30,4 +30,16 @@ fn an_operator_gets_the_build_of_another_stack_by_no_id_or_name() {
     }
     shell.sh("docker tag second-tag skep.internal/shop/lent").ok();
     shop.exits(0, &format!("{operator} IMAGE=skep.internal/shop/lent {DEPLOY}"));
+}
+
+#[test]
+fn an_operator_adds_a_user_namespace_but_takes_no_capability_out_of_one() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let token = shell.sh("skep token create ci --role operator:shop").ok();
+    shell.write("config.json", &format!(r#"{{"HttpHeaders":{{"Authorization":"Bearer {token}"}}}}"#));
+    let stack = "-l com.docker.stack.namespace=shop --name shop_a";
+    shell.sh(&format!("{CREATE} {stack} --replicas 0 --cap-add DAC_READ_SEARCH busybox")).ok();
+    let update = "DOCKER_CONFIG=. DOCKER_HOST=tcp://$NODE1:443 DOCKER_TLS_VERIFY=1 NO_PROXY=* docker service update -d";
+    shell.change(&format!("{update} --label-add skep.userns=true shop_a"));
+    shell.soon(&format!("{update} --label-rm skep.userns shop_a"), "DAC_READ_SEARCH without a user namespace");
 }
