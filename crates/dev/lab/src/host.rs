@@ -83,7 +83,12 @@ fn prepare(spec: &HostSpec) -> Result<()> {
     let cgroups = spec.run.join(".cgroup");
     std::fs::create_dir_all(&cgroups).map_err(file("cannot create", &cgroups))?;
     bind(Path::new("/sys/fs/cgroup"), &cgroups.to_string_lossy())?;
+    let has_apparmor = Path::new("/sys/kernel/security/apparmor").exists();
     mount(Some("sysfs"), "/sys", Some("sysfs"), flags, None::<&str>).map_err(step("/sys"))?;
+    if has_apparmor {
+        mount(Some("securityfs"), "/sys/kernel/security", Some("securityfs"), flags, None::<&str>)
+            .map_err(step("/sys/kernel/security"))?;
+    }
     mount(Some(&cgroups), "/sys/fs/cgroup", None::<&str>, MsFlags::MS_MOVE, None::<&str>)
         .map_err(step("/sys/fs/cgroup"))?;
     let _ = std::fs::remove_dir(&cgroups);
