@@ -64,7 +64,7 @@ pub enum Errand {
     /// Finds out what the images of a service stand for now: [`Facts::meanings`].
     FindMeanings(Vec<NameQuery>),
     /// Asks the nodes which of their own images these names lead to: [`Facts::images_on_nodes`].
-    FindImagesOnNodes(Vec<String>),
+    FindImagesOnNodes(Vec<NodeImageQuery>),
     /// Parses a PEM text: [`Facts::certificates`].
     CheckCertificate(SecretBytes),
     /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
@@ -182,4 +182,14 @@ pub struct ImageOnNodes {
     pub built: BTreeSet<String>,
     /// True if its digest is the id of some image.
     pub is_id: bool,
+    /// True if the registry was asked, and has not served the image.
+    pub is_denied: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeImageQuery {
+    pub image: String,
+    /// Also ask whether the registry serves the image with `credentials`.
+    pub asks_registry: bool,
+    pub credentials: Option<SecretBytes>,
 }

@@ -49,7 +49,7 @@ pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
 pub use facts::{
     Errand, Facts, FoundImage, ImageLookup, ImageOnNodes, ImageQuery, Listing, Meaning, MissingImage, NameQuery,
-    NewJoinToken, SwarmKeys, TargetContent,
+    NewJoinToken, NodeImageQuery, SwarmKeys, TargetContent,
 };
 pub use homeless::{HomelessData, data_without_home};
 pub use images::ImageRights;

@@ -94,7 +94,7 @@ impl Cluster {
         let batch = loop {
             match admit(self.view(), caller, intent, &facts) {
                 Err(Denied::Lacks(skep_access::Errand::FindImagesOnNodes(images))) => {
-                    facts.images_on_nodes.extend(images.into_iter().map(|image| (image, Default::default())));
+                    facts.images_on_nodes.extend(images.into_iter().map(|query| (query.image, Default::default())));
                 }
                 Err(Denied::Lacks(skep_access::Errand::FindMeanings(queries))) => {
                     facts

@@ -1,5 +1,7 @@
 //! An operator's images and user namespaces.
 
+use skep_e2e::Registry;
+
 use crate::deploy::project::{DEPLOY, Project, has};
 use crate::operations::setup::{CREATE, swarm};
 
@@ -42,4 +44,21 @@ fn an_operator_adds_a_user_namespace_but_takes_no_capability_out_of_one() {
     let update = "DOCKER_CONFIG=. DOCKER_HOST=tcp://$NODE1:443 DOCKER_TLS_VERIFY=1 NO_PROXY=* docker service update -d";
     shell.change(&format!("{update} --label-add skep.userns=true shop_a"));
     shell.soon(&format!("{update} --label-rm skep.userns shop_a"), "DAC_READ_SEARCH without a user namespace");
+}
+
+#[test]
+fn an_operator_needs_a_login_for_the_private_image_of_another_stack() {
+    const IMAGE: &str = "localhost:5000/bank:1";
+    const LOGIN: &str = "docker login -u bee -p honey localhost:5000";
+    let Some(shell) = swarm(1, 0) else { return };
+    let _registry = Registry::start_private(&shell.lab);
+    let create = format!("{CREATE} --with-registry-auth --replicas 0");
+    shell.sh(&format!("export DOCKER_CONFIG=admin; {LOGIN}; docker tag busybox {IMAGE}; docker push {IMAGE}")).ok();
+    shell.sh(&format!("DOCKER_CONFIG=admin {create} {IMAGE}")).ok();
+    let token = shell.sh("skep token create ci --role operator:shop").ok();
+    shell.write("config.json", &format!(r#"{{"HttpHeaders":{{"Authorization":"Bearer {token}"}}}}"#));
+    let operator = "DOCKER_CONFIG=. DOCKER_HOST=tcp://$NODE1:443 DOCKER_TLS_VERIFY=1 NO_PROXY=*";
+    let own = format!("{operator} {create} -l com.docker.stack.namespace=shop --name shop_a {IMAGE}");
+    shell.sh(&own).fails("another stack pulls it with a login");
+    shell.sh(&format!("DOCKER_CONFIG=. {LOGIN}; {own}")).ok();
 }

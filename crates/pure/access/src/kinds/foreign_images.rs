@@ -3,20 +3,21 @@
 //! A node takes an image's id after any name, and every role can list ids. So a name proves nothing: the check is on
 //! the specs as they will be stored, and asks the nodes what each new name leads to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::STACK_LABEL;
 use skep_model::access::Role;
 use skep_model::images::{is_bare_id, pin_of};
 use skep_model::reference::Reference;
 use skep_model::resource::Kind;
+use skep_model::secret::SecretBytes;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::Revision;
 use skep_store::{Change, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, ImageOnNodes};
+use crate::facts::{Errand, ImageOnNodes, NodeImageQuery};
 use crate::images::stack_of;
 use crate::request::Request;
 
@@ -29,23 +30,30 @@ struct Known<'a> {
     foreign: BTreeSet<&'a str>,
     /// The names that the services of other stacks have.
     used_by_others: BTreeSet<&'a str>,
+    /// The repositories that other stacks pull with a login. Their nodes would start such an image without one.
+    behind_logins: BTreeSet<String>,
 }
 
 pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> {
     let Role::Operator(stacks) = &request.caller.role else { return Ok(()) };
     let specs = admitted.batch.changes.iter().flat_map(written_specs);
-    let mut images = BTreeSet::from_iter(specs.flat_map(|spec| spec.task.named_images()));
+    let mut images = BTreeMap::from_iter(specs.flat_map(images_with_logins));
     if images.is_empty() {
         return Ok(());
     }
     let known = Known::of(request.view, stacks);
-    images.retain(|image| !known.own.contains(image) && !pin_of(image).is_some_and(|id| known.own.contains(id)));
+    images.retain(|image, _| !known.own.contains(image) && !pin_of(image).is_some_and(|id| known.own.contains(id)));
     let found = &request.facts.images_on_nodes;
-    let lacking = Vec::from_iter(images.iter().filter(|image| !found.contains_key(**image)).map(ToString::to_string));
+    let lacking = images.iter().filter(|(image, _)| !found.contains_key(**image));
+    let lacking = Vec::from_iter(lacking.map(|(image, login)| NodeImageQuery {
+        image: image.to_string(),
+        asks_registry: repository(image).is_some_and(|name| known.behind_logins.contains(&name)),
+        credentials: login.cloned(),
+    }));
     if !lacking.is_empty() {
         return Err(Denied::Lacks(Errand::FindImagesOnNodes(lacking)));
     }
-    for image in images {
+    for image in images.into_keys() {
         if let Some(reason) = known.objection(image, &found[image]) {
             return Err(Denied::Forbidden(format!(
                 "an admin must first deploy the service with the image {image}, because {reason}"
@@ -53,6 +61,16 @@ pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> 
         }
     }
     Ok(())
+}
+
+fn images_with_logins(spec: &ServiceSpec) -> impl Iterator<Item = (&str, Option<&SecretBytes>)> {
+    spec.task
+        .containers()
+        .flat_map(|container| container.named_images().map(|image| (image, container.credentials_for(image))))
+}
+
+fn repository(image: &str) -> Option<String> {
+    image.parse::<Reference>().ok().map(|name| name.name())
 }
 
 fn written_specs(change: &Change) -> Vec<&ServiceSpec> {
@@ -84,6 +102,10 @@ impl<'a> Known<'a> {
             let is_own = spec.labels.get(STACK_LABEL).is_some_and(|stack| stacks.contains(stack));
             let names = if is_own { &mut known.own } else { &mut known.used_by_others };
             names.extend(spec.task.named_images());
+            if !is_own {
+                let with_login = images_with_logins(spec).filter(|(_, login)| login.is_some());
+                known.behind_logins.extend(with_login.filter_map(|(image, _)| repository(image)));
+            }
             for image in spec.task.images() {
                 match builder(image) {
                     Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image).filter(|_| is_own)),
@@ -98,7 +120,6 @@ impl<'a> Known<'a> {
     /// Whether other stacks use this id or any tag of this name, and the operator's do not. A name from `docker build`
     /// does not tell its stack.
     fn only_others_use(&self, image: &str, id: &str) -> bool {
-        let repository = |image: &str| image.parse::<Reference>().ok().map(|name| name.name());
         let is_same = |other: &&str| pin_of(other) == Some(id) || repository(other) == repository(image);
         self.used_by_others.iter().any(is_same) && !self.own.iter().any(is_same)
     }
@@ -109,6 +130,10 @@ impl<'a> Known<'a> {
         let mut ids = pin.into_iter().chain(found.ids_of_name.iter().map(String::as_str).filter(|_| pin.is_none()));
         if image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit()) {
             Some("that can be the id of any image: give its name with a tag")
+        } else if found.is_denied {
+            Some(
+                "another stack pulls it with a login, and its registry does not give it to you (see --with-registry-auth)",
+            )
         } else if has_name && builder(image).is_some() {
             // Another stack's name is a privilege, which an admin has given if the write gets here.
             None

@@ -179,7 +179,7 @@ impl Swarm {
             }
             Errand::FindImagesOnNodes(images) => facts
                 .images_on_nodes
-                .extend(images.into_iter().map(|image| (image.clone(), no_escalation::on_nodes(&image)))),
+                .extend(images.into_iter().map(|query| (query.image.clone(), no_escalation::on_nodes(&query.image)))),
             Errand::FindMeanings(queries) => {
                 for query in queries {
                     let meaning = self.meanings.get(&query.image).cloned().unwrap_or(crate::Meaning::Unknown);

@@ -64,6 +64,7 @@ pub(super) fn on_nodes(image: &str) -> crate::ImageOnNodes {
     crate::ImageOnNodes {
         ids_of_name: banks_image(name).or(own).into_iter().collect(),
         is_id: banks_image(id).is_some(),
+        is_denied: false,
         built: banks_image(name).into_iter().collect(),
     }
 }

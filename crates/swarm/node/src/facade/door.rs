@@ -151,15 +151,15 @@ impl Node {
                     facts.meanings.insert(query.image, meaning);
                 }
             }
-            Errand::FindImagesOnNodes(images) => {
-                for image in images {
+            Errand::FindImagesOnNodes(queries) => {
+                for query in queries {
                     let found = match self.inner.sharing_if_any() {
-                        Some(sharing) => Box::pin(sharing.find_on_nodes(view, &image))
+                        Some(sharing) => Box::pin(sharing.find_on_nodes(view, &query))
                             .await
                             .map_err(|error| NodeError::Unreachable(error.to_string()))?,
                         None => skep_access::ImageOnNodes::default(),
                     };
-                    facts.images_on_nodes.insert(image, found);
+                    facts.images_on_nodes.insert(query.image, found);
                 }
             }
             Errand::CheckCertificate(bundle) => {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use skep_access::ImageOnNodes;
+use skep_access::{ImageOnNodes, NodeImageQuery};
 use skep_control::stacks::kept_images;
 use skep_image::{ImageError, LookedUp, RegistryAuth, Unpublished};
 use skep_model::reference::Reference;
 use skep_store::View;
 
 use super::Sharing;
+use super::meaning::registry_auth;
 use super::names::{Registry, offers, require_all};
 use crate::member::Member;
 
@@ -32,8 +33,8 @@ impl Sharing {
         }
     }
 
-    pub(crate) async fn find_on_nodes(&self, view: &View, image: &str) -> Result<ImageOnNodes, ImageError> {
-        let (Some(member), Ok(name)) = (self.member(), image.parse::<Reference>()) else {
+    pub(crate) async fn find_on_nodes(&self, view: &View, query: &NodeImageQuery) -> Result<ImageOnNodes, ImageError> {
+        let (Some(member), Ok(name)) = (self.member(), query.image.parse::<Reference>()) else {
             return Ok(ImageOnNodes::default());
         };
         let tag = Reference { digest: None, ..name.clone() };
@@ -47,7 +48,10 @@ impl Sharing {
             }
             None => false,
         };
-        Ok(ImageOnNodes { ids_of_name, built, is_id })
+        let login = registry_auth(query.credentials.as_ref());
+        let is_denied =
+            query.asks_registry && ids_of_name.is_empty() && self.images.look_up(&name, login).await.is_err();
+        Ok(ImageOnNodes { ids_of_name, built, is_id, is_denied })
     }
 
     /// Asks no registry.
