@@ -323,7 +323,7 @@ async fn restore_from_target(api: &Api, arguments: RestoreArgs) -> anyhow::Resul
 async fn print_restored(api: &Api, node_id: &str) {
     println!("Swarm restored: this node ({node_id}) is its only manager.");
     println!("To add others, run 'docker swarm join-token manager' (or worker) and follow the instructions.");
-    println!("Accounts, sessions and tokens are those of the backup: revoke again what you have revoked since.");
+    println!("Accounts and tokens are those of the backup: revoke again what you have revoked since.");
     if api.get::<RecoveryRow>(RECOVERY).await.is_ok_and(|recovery| recovery.rehearsal) {
         eprintln!("{REHEARSAL}");
     }

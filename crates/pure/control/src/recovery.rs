@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use skep_access::{Listing, RecoveryChoice};
+use skep_model::access::{OpenSession, SessionKey};
 use skep_model::backup::{
     BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
     Target, TargetSlot, Work,
@@ -109,6 +110,7 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
         None => draft.part_from_hosts(),
     }
     draft.drop_work_under_way();
+    draft.end_sessions(ids);
     let Draft { mut recovery, mut changes, mut plan, .. } = draft;
     recovery.holds_tasks = recovery.is_fetching();
     plan.extend(recovery.missing.iter().map(|sentence| format!("MISSING: {sentence}")));
@@ -231,6 +233,16 @@ impl Draft<'_> {
         self.recovery.steps.extend(
             choice.groups.into_iter().map(|volumes| RecoveryStep::new(Work::Restore { volumes, node: node.clone() })),
         );
+    }
+
+    /// The backup does not know which sessions were revoked after it.
+    fn end_sessions(&mut self, ids: &mut dyn IdSource) {
+        let old = self.old;
+        if old.get::<SessionKey>(ONLY).is_some() {
+            let key = SessionKey(format!("{:032x}{:032x}", ids.next_id(), ids.next_id()));
+            self.changes.push(old.put(Resource::new(ONLY, key)));
+        }
+        self.changes.extend(old.all::<OpenSession>().filter_map(|session| old.delete::<OpenSession>(session.name)));
     }
 
     /// An old restore must not replace newer data, and a deploy begins again with new deadlines. A rehearsal does not

@@ -77,3 +77,13 @@ fn sessions_are_listed_and_ended_but_not_by_another_user() {
         assert_eq!(shell.sh("skep account sessions -q").ok(), "");
     }
 }
+
+#[test]
+fn a_restore_brings_no_revoked_session_back() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let (_, session) = sign_in(&shell, 1, json!({}));
+    shell.sh("skep swarm backup state; skep account sign-out ada; skep swarm restore --force state").ok();
+    let token = shell.sh("skep token create viewer").ok();
+    shell.soon(&format!("get --oauth2-bearer {token} https://$NODE1/skep/session"), "viewer");
+    assert!(!is_open(&shell, &session));
+}
