@@ -4,14 +4,18 @@
 use std::net::IpAddr;
 
 use skep_control::encryption;
+use skep_control::routing::Routing;
 use skep_model::access::{Account, Role, Token};
 use skep_model::doctor::Exposure;
 use skep_model::encryption::is_public;
+use skep_model::network::HOST;
 use skep_model::path::clean;
-use skep_model::service::Service;
+use skep_model::service::{Mode, Service};
 use skep_model::storage::is_within;
 use skep_model::task::{ContainerSpec, MountKind};
 use skep_model::volume::database;
+use skep_model::volume::writers::Program;
+use skep_routes::config::{Config, Traffic};
 use skep_store::View;
 
 /// The usual ports of servers that hold data, and are not made for strangers.
@@ -30,6 +34,7 @@ const DATA_PORTS: [(u16, &str); 13] = [
     (11211, "memcached"),
     (27017, "MongoDB"),
 ];
+const CACHE_IMAGES: [&str; 3] = ["redis", "valkey", "memcached"];
 const SOCKETS: [&str; 2] = ["/run/docker.sock", "/var/run/docker.sock"];
 /// Capabilities with which a container can leave its confinement.
 const ROOT_CAPABILITIES: [&str; 5] = ["ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH"];
@@ -40,7 +45,10 @@ fn exposure(check: &str, subject: &str, says: impl Into<String>, advice: impl In
 
 /// The most urgent come first.
 pub fn find(view: &View) -> Vec<Exposure> {
-    let mut found = Vec::from_iter(view.services().flat_map(|service| open_databases(view, service)));
+    let routing = Routing::of(view);
+    let routes = routing.config(view);
+    let mut found = Vec::from_iter(view.services().flat_map(|service| open_databases(view, &routes, service)));
+    found.extend(view.services().filter_map(|service| database_on_host_network(view, service)));
     if encryption::crosses_the_internet(view) && !encryption::is_on(view) {
         found.push(exposure(
             "clear text",
@@ -88,7 +96,40 @@ pub fn find(view: &View) -> Vec<Exposure> {
     found
 }
 
-fn open_databases(view: &View, service: &Service) -> Vec<Exposure> {
+fn is_data_server(container: &ContainerSpec) -> bool {
+    let program = Program::new(&container.image, &[], &[]);
+    database::is_server(container) || CACHE_IMAGES.contains(&program.image.as_str())
+}
+
+fn database_on_host_network(view: &View, service: &Service) -> Option<Exposure> {
+    let is_host = |target: &str| target == HOST || view.find_network(target).is_ok_and(|found| found.spec.name == HOST);
+    let is_on_host = service.spec.networks().iter().any(|attachment| is_host(&attachment.target));
+    (is_on_host && is_data_server(&service.spec.task.container)).then(|| {
+        exposure(
+            "database",
+            &service.spec.name,
+            "It is on the network host, so it can listen on the host's public address.",
+            "Give it a network of its stack instead.",
+        )
+    })
+}
+
+/// The proxy's ports that pass plain TCP or TLS from every client to the service, each with its target.
+fn routed_ports(routes: &Config, service: &str) -> Vec<(u16, u16)> {
+    let mut ports = Vec::new();
+    for router in routes.routers.iter().filter(|router| matches!(router.traffic, Traffic::Tcp | Traffic::Tls)) {
+        let is_guarded = !router.middlewares.is_empty() || router.rule_text.contains("ClientIP");
+        if router.owner == service
+            && !is_guarded
+            && let Some(entry) = routes.settings.entry_points.get(&router.entry_point)
+        {
+            ports.extend(routes.servers_of(router).into_iter().map(|server| (entry.address.port(), server.port)));
+        }
+    }
+    ports
+}
+
+fn open_databases(view: &View, routes: &Config, service: &Service) -> Vec<Exposure> {
     let is_open = |address: IpAddr| match address {
         IpAddr::V4(own) => is_public(own),
         IpAddr::V6(own) => !own.is_loopback() && !own.is_unique_local(),
@@ -97,15 +138,19 @@ fn open_databases(view: &View, service: &Service) -> Vec<Exposure> {
         service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.host_ip.is_none_or(is_open));
     let of_pods =
         crate::services::ports_of_pods(view, service).into_iter().map(|(published, target, _)| (published, target));
-    let ports = own.map(|port| (port.published_port, port.target_port)).chain(of_pods);
+    let ports = own
+        .map(|port| (port.published_port, port.target_port))
+        .chain(of_pods)
+        .chain(routed_ports(routes, &service.spec.name));
     let name = &service.spec.name;
+    let task = if service.spec.mode == Mode::Global { "TASK".to_owned() } else { format!("{name}.1") };
     let finding = |(published, target)| {
         let known = DATA_PORTS.iter().find(|(port, _)| *port == target).map(|(_, server)| *server);
-        let server = known.or(database::is_server(&service.spec.task.container).then_some("a database"))?;
+        let server = known.or(is_data_server(&service.spec.task.container).then_some("a database"))?;
         let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
         let says = format!("{port} leads to {server}, for everybody who reaches a host.");
         let advice =
-            format!("Do not publish it: services need no port, and you have `skep port-forward {name}.1 {target}`.");
+            format!("Do not publish it: services need no port, and you have `skep port-forward {task} {target}`.");
         Some(exposure("database", name, says, advice))
     };
     ports.filter_map(finding).collect()

@@ -21,3 +21,16 @@ services:
     shop.exits(0, "skep stack rm shop; skep token rm endless; skep account rm ada");
     shell.soon("skep doctor --swarm && echo well", "well");
 }
+
+#[test]
+fn the_doctor_finds_databases_on_the_hosts_network_and_behind_tcp_routes() {
+    let Some(shell) = swarm(1, 0) else { return };
+    shell
+        .sh("docker network create -d overlay back
+             create='docker service create -d --no-resolve-image --replicas 0'
+             $create --network host redis
+             $create --network back -l traefik.enable=true -l 'traefik.tcp.routers.db.rule=HostSNI(`db.test`)' \
+                 -l traefik.tcp.routers.db.tls=true -l traefik.tcp.services.db.loadbalancer.server.port=5432 busybox")
+        .ok();
+    has(&shell.sh("skep doctor --swarm").stdout, &["on the network host", "Port 443 leads to PostgreSQL"]);
+}
