@@ -204,6 +204,7 @@ fn hosts_with_public_addresses_encrypt_by_default_and_the_switch_loses_no_reques
     lab.on(2, &["nft", "delete table ip closed"]).ok();
     shell.sh("skep settings set network.encryption=public; skep doctor --swarm").ok();
     eventually(LATER, "the traffic is encrypted", || !is_readable());
+    shell.says("skep network doctor", "All traffic between the hosts is encrypted");
     shell.soon("skep network doctor", "No problems found");
     let (answered, lost) = load.so_far();
     assert!(answered > 0 && lost.is_empty(), "{lost:#?}");

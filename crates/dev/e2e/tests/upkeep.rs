@@ -167,7 +167,8 @@ fn with_a_key_no_host_takes_a_file_that_another_has_signed_or_changed() {
         .sh("for key in own other; do minisign -GW -p $key.pub -s $key; done; skep settings set upgrade.key=@own.pub")
         .ok();
     let check = "skep swarm upgrade --dry-run skep";
-    shell.sh(&format!("cp $SKEP skep; echo >>skep; {check}")).fails("demands a signature");
+    shell.sh(&format!("cp $SKEP skep; {check}")).fails("demands a signature");
+    shell.sh("echo >>skep").ok();
     shell.soon(&format!("minisign -Ss other -m skep; {check} --node node2"), "is not signed with the key");
     shell.sh(&format!("minisign -Ss own -m skep; {check}")).ok();
     shell.sh(&format!("echo >>skep; {check}")).fails("is not signed with the key");

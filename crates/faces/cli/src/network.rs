@@ -57,6 +57,9 @@ fn show(diagnosis: &Diagnosis) -> std::io::Result<()> {
         writeln!(table, "{}\t{}\t{}\t{last}", pair.from, pair.to, cells.join("\t"))?;
     }
     table.flush()?;
+    if diagnosis.encrypted {
+        println!("\nAll traffic between the hosts is encrypted.");
+    }
     for finding in &diagnosis.findings {
         println!("\n{}", finding.says);
         if !finding.advice.is_empty() {

@@ -83,7 +83,7 @@ impl Upgrade {
             consent::ask()?;
         }
         api.post(&format!("{PLAN}?digest={}&dry-run={}", file.digest, self.dry_run), &()).await?;
-        let mut result = check_all(&api, &mut hosts, &file, plan.state_format).await;
+        let mut result = check_all(&api, &mut hosts, &file, plan.state_format, self.dry_run).await;
         if result.is_ok() && !self.dry_run {
             result = self.install_all(&api, &mut hosts).await;
         }
@@ -182,12 +182,19 @@ fn next_host<'a>(plan: &UpgradePlan, hosts: &'a mut [Host]) -> Option<&'a mut Ho
     due.min_by_key(|host| plan.hosts.iter().position(|node| node.id == host.node.id))
 }
 
-async fn check_all(api: &Api, hosts: &mut [Host], file: &Upload, state_format: u8) -> anyhow::Result<()> {
+async fn check_all(
+    api: &Api,
+    hosts: &mut [Host],
+    file: &Upload,
+    state_format: u8,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
     // The digest of the program in a package is known once a host has unpacked it.
     let mut wanted = file.digest.clone();
     // The managers come first. A worker of an older release would run a file without checking its signature.
     for host in hosts.iter_mut().rev() {
-        if host.digest != wanted {
+        // A dry run also checks the file of the build that runs already.
+        if host.digest != wanted || is_dry_run {
             host.outcome = Outcome::Failed;
             let refused = format!("nothing was changed, because {} cannot take the file", host.node.hostname);
             wanted = host.stage(api, file, state_format).await.context(refused)?.digest;

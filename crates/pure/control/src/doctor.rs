@@ -200,7 +200,13 @@ pub fn diagnose(view: &View, asked: &[ProbedHost]) -> Diagnosis {
         }
     }
     let healthy = !findings.iter().any(|finding| finding.wrong);
-    Diagnosis { healthy, hosts: asked.iter().map(checks).collect(), pairs, findings }
+    Diagnosis {
+        healthy,
+        encrypted: crate::encryption::is_on(view),
+        hosts: asked.iter().map(checks).collect(),
+        pairs,
+        findings,
+    }
 }
 
 fn finding(wrong: bool, says: impl Into<String>, advice: impl Into<String>) -> Finding {

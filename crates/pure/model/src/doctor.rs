@@ -71,6 +71,8 @@ pub enum Feature {
 pub struct Diagnosis {
     /// No finding is `wrong`.
     pub healthy: bool,
+    /// All traffic of containers between hosts is encrypted.
+    pub encrypted: bool,
     pub hosts: Vec<HostChecks>,
     pub pairs: Vec<PairChecks>,
     pub findings: Vec<Finding>,

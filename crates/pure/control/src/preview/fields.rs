@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::Labels;
 use skep_model::service::{Mode, ServiceSpec};
 use skep_model::stack::plan::{FieldChange, HIDDEN};
 use skep_model::task::{ConfigReference, ContainerSpec, SecretReference};
+use skep_model::{Labels, user_namespace};
 use skep_store::View;
 
 /// Digits of an image's digest that are shown.
@@ -128,6 +128,11 @@ fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &C
     for target in BTreeSet::from_iter(edited.map(|files| &files.target)) {
         changes.hidden(&format!("files at {target}"), true);
     }
+    let user_namespace = |spec: &ContainerSpec| {
+        let is_own = spec.extras.as_ref().is_some_and(|extras| extras.userns_mode == user_namespace::PRIVATE);
+        if is_own { "its own" } else { "the host's" }.to_owned()
+    };
+    changes.shown("user namespace", user_namespace(old), user_namespace(new));
     let others = [
         ("entrypoint", old.command != new.command),
         ("command", old.args != new.args),
