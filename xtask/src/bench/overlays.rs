@@ -18,10 +18,19 @@ const SECONDS: &str = "4";
 pub(super) struct Pair {
     metric: &'static str,
     client: String,
+    server: String,
     address: String,
 }
 
 impl Pair {
+    /// Returns the requests a second to a server that does no work, where encryption weighs most.
+    fn requests(&self, lab: &Lab) -> anyhow::Result<f64> {
+        let Self { client, address, .. } = self;
+        let load =
+            format!("nsenter {client} wrk -t1 -c32 -d{SECONDS}s http://{address}/ | sed -n 's/^Requests.sec://p'");
+        lab.run("exec", &[&lab.hosts[2].name, "--", "sh", "-c", &load])?.trim().parse().context("wrk gave no rate")
+    }
+
     /// Measures once. Records and returns the gigabits per second.
     pub(super) fn stream(&self, lab: &Lab, out: &mut Figures) -> anyhow::Result<f64> {
         let host = lab.hosts[2].name.as_str();
@@ -68,7 +77,7 @@ pub(super) fn start(
     let server = namespaces.pop().context("no server")?;
     lab.run("exec", &[&lab.hosts[1].name, "--", "nsenter", &server, "iperf3", "--server", "--daemon"])
         .context("iperf3 is needed")?;
-    Ok(Pair { metric, client, address })
+    Ok(Pair { metric, client, server, address })
 }
 
 pub(super) fn measure(skep: &Path, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
@@ -79,10 +88,16 @@ pub(super) fn measure(skep: &Path, tar: &ImageTar, out: &mut Figures) -> anyhow:
         start(&lab, &mut api, "overlay_plain_gbit_s", "plain", &json!({}))?,
         start(&lab, &mut api, "overlay_encrypted_gbit_s", "sealed", &json!({ "encrypted": "" }))?,
     ];
+    for pair in &pairs {
+        lab.run_on(1, &format!("setsid nsenter {} '{}' whoami >/dev/null 2>&1 &", pair.server, skep.display()))?;
+    }
     for _ in 0..ROUNDS {
         for pair in &pairs {
             pair.stream(&lab, out)?;
         }
+        out.entry("overlay_encrypted_requests_ratio".into())
+            .or_default()
+            .push(pairs[1].requests(&lab)? / pairs[0].requests(&lab)?);
     }
     Ok(())
 }

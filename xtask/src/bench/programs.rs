@@ -19,7 +19,8 @@ fn needed_by(part: Part) -> &'static [(&'static str, &'static str)] {
             ("h2load", "apt install nghttp2-client"),
             ("ab", "apt install apache2-utils"),
         ],
-        Part::Overlays | Part::Auto => &[IPERF],
+        Part::Overlays => &[IPERF, ("wrk", "apt install wrk")],
+        Part::Auto => &[IPERF],
         Part::Network => &[("wrk", "apt install wrk"), NGINX, HAPROXY, IPERF],
         Part::Dashboard | Part::Scale => &[("chromium", "./test installs it"), ("node", "./test installs it")],
         Part::Volumes => &[
