@@ -141,3 +141,27 @@ build() {
 
 # In one command: built apart, the programs would have other variants of their dependencies than the tests.
 build_tests() { as_builder cargo build --workspace --locked --keep-going --all-targets; }
+
+# unpack_packages FOLDER PACKAGE…: unpacks packages that would conflict with a Docker of this machine.
+unpack_packages() {
+    [ ! -d "$1" ] || return 0
+    command -v apt-get >/dev/null || return 1
+    update_packages
+    say "unpacking ${*:2} into $1"
+    rm -rf "$1.new"
+    as_builder mkdir -p "$1.new"
+    as_builder sh -ec 'cd "$0"; apt-get -qq download "$@"; for deb in *.deb; do dpkg -x "$deb" .; rm "$deb"; done' \
+        "$1.new" "${@:2}" && mv "$1.new" "$1"
+}
+
+# Lets scripts/cross build the standard library of a target that rustup has not installed.
+setup_rust_source() {
+    local folder
+    folder=$(as_builder rustc --print sysroot)
+    if [ ! -d "$folder/lib/rustlib/src" ]; then
+        folder=$CARGO_TARGET_DIR/rust-source
+        [ -d "$folder/lib" ] || from_conda "$folder" none --no-deps "rust-src=$(as_builder rustc -V | cut -d' ' -f2)" ||
+            say "other targets need \`rustup target add\`"
+    fi
+    export SKEP_RUST_SOURCE=$folder/lib/rustlib/src/rust/library
+}

@@ -67,6 +67,7 @@ mod resources;
 mod scheduling;
 mod secrets;
 mod security;
+mod servers;
 mod services;
 mod settings;
 mod sharing;

@@ -16,7 +16,7 @@ use crate::settings::{announce_dashboard, dashboard_url};
 use crate::{complete, time};
 
 const SESSIONS: &str = "/skep/sessions";
-const ACCOUNTS: &str = "/skep/accounts";
+pub(crate) const ACCOUNTS: &str = "/skep/accounts";
 pub(crate) const TOKENS: &str = "/skep/tokens";
 pub(crate) const ROLE_HELP: &str = "read-only, operator:STACK[,STACK] or admin";
 
@@ -180,7 +180,7 @@ pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()
     }
 }
 
-fn read_password(from_stdin: bool) -> anyhow::Result<String> {
+pub(crate) fn read_password(from_stdin: bool) -> anyhow::Result<String> {
     if from_stdin {
         let input = std::io::read_to_string(std::io::stdin()).context("cannot read the password")?;
         return Ok(input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned());

@@ -67,7 +67,7 @@ pub(crate) async fn run(api: &Api, command: AlertCommand) -> anyhow::Result<()> 
     Ok(())
 }
 
-async fn test(api: &Api) -> anyhow::Result<()> {
+pub(crate) async fn test(api: &Api) -> anyhow::Result<()> {
     let deliveries: Vec<Delivery> = decode(&api.post("/skep/alerts/test", &()).await?)?;
     for Delivery { channel, error } in &deliveries {
         println!("{channel}: {}", if error.is_empty() { "sent".to_owned() } else { plain(error) });

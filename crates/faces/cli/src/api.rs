@@ -40,20 +40,30 @@ impl Api {
     /// Makes all requests over SSH share one connection, so that the user signs in once. Keep the returned folder,
     /// which has the connection's socket.
     pub(crate) fn share_ssh_connection(&mut self) -> io::Result<Option<tempfile::TempDir>> {
-        if !self.0.host.starts_with("ssh://") {
+        self.0.pool = self.is_remote().then(skep_client::Pool::default);
+        // The ssh of Windows cannot share a connection.
+        if cfg!(windows) || !self.0.host.starts_with("ssh://") {
             return Ok(None);
         }
         // The path of a socket has at most 108 bytes, for which TMPDIR may be too long.
         let folder = tempfile::tempdir_in("/tmp").or_else(|_| tempfile::tempdir())?;
         let options = ["ControlMaster=auto", "ControlPersist=5", "ServerAliveInterval=5"];
-        self.0.ssh_options = options.map(str::to_owned).into();
+        self.0.ssh_options.extend(options.map(str::to_owned));
         self.0.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
         Ok(Some(folder))
     }
 
+    pub(crate) fn is_remote(&self) -> bool {
+        !self.0.host.starts_with("unix://")
+    }
+
     /// The dashboard's port may be shared, so `Host` must be the real one.
     pub(crate) fn host(&self) -> &str {
-        self.0.host.strip_prefix("tcp://").map_or("skep", |address| address.trim_end_matches('/'))
+        self.0
+            .host
+            .strip_prefix("tcp://")
+            .or(self.0.host.strip_prefix("https://"))
+            .map_or("skep", |address| address.trim_end_matches('/'))
     }
 
     pub(crate) fn head(&self, method: &str, path: &str) -> hyper::http::request::Builder {
@@ -124,13 +134,7 @@ impl Api {
     }
 
     pub(crate) async fn lines(&self, path: &str) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        self.lines_of(self.request("GET", path, Bytes::new())?).await
-    }
-
-    pub(crate) async fn lines_of(&self, request: Request<Body>) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        let response = self.0.send(request).await?;
-        Ok(tokio_util::io::StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other))
-            .lines())
+        Ok(lines_of(self.0.send(self.request("GET", path, Bytes::new())?).await?))
     }
 
     pub(crate) async fn upgrade(&self, path: &str, body: &impl Serialize) -> anyhow::Result<TokioIo<Upgraded>> {
@@ -139,6 +143,10 @@ impl Api {
         request.headers_mut().insert("upgrade", "tcp".parse()?);
         Ok(TokioIo::new(hyper::upgrade::on(self.0.send(request).await?).await?))
     }
+}
+
+pub(crate) fn lines_of(response: hyper::Response<hyper::body::Incoming>) -> Lines<impl AsyncBufRead> {
+    tokio_util::io::StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other)).lines()
 }
 
 pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -158,6 +166,12 @@ pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
         // The others are time-outs and connections that broke in the body.
         None => !error.is::<serde_json::Error>(),
     }
+}
+
+/// Whether the daemon lacks the route. It refuses an unknown route to all but admins.
+pub(crate) fn lacks_route(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(skep_client::Error::UnknownRequest(_)))
+        || refusal(error) == Some(StatusCode::FORBIDDEN)
 }
 
 /// Returns the status with which the daemon refused a request.

@@ -21,7 +21,7 @@ use crate::format::Format;
 use crate::volume::backups::Which;
 use crate::volume::words;
 
-const TARGET: &str = "/skep/backup-target";
+pub(crate) const TARGET: &str = "/skep/backup-target";
 
 #[derive(Subcommand)]
 pub enum TargetCommand {

@@ -21,9 +21,15 @@ pub(crate) fn explain(sentences: &[String]) {
 /// Fails unless the user answers yes.
 pub(crate) fn ask() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --force");
-    eprint!("Continue? [y/N] ");
+    let answer = question("Continue? [y/N]")?;
+    ensure!(matches!(answer.to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
+}
+
+/// Asks for a line of text, and returns it without the spaces around it.
+pub(crate) fn question(text: &str) -> anyhow::Result<String> {
+    eprint!("{text} ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
-    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
-    Ok(())
+    Ok(answer.trim().to_owned())
 }

@@ -1,7 +1,7 @@
 //! Chooses the daemon as docker does: by `--host`, `--context`, `DOCKER_HOST`, `DOCKER_CONTEXT`, or the current
-//! context.
+//! context. `SKEP_URL` comes before `DOCKER_HOST`, and skep's own current swarm before docker's context.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -10,27 +10,22 @@ use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use hyper::header::{AUTHORIZATION, HeaderName};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
 use skep_client::Client;
 
-const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
+use crate::known_swarms::{KnownSwarm, KnownSwarms, docker_directory, store, variable};
+
+pub(crate) const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 
 #[derive(Args)]
 pub struct Daemon {
-    /// Daemon to connect to: unix://, tcp:// or ssh:// [default: DOCKER_HOST, else docker's current context]
+    /// Daemon to connect to: ssh://, https://, tcp:// or unix:// [default: SKEP_URL, DOCKER_HOST, or the context]
     #[arg(short = 'H', long, global = true, help_heading = "Connection")]
     pub(crate) host: Option<String>,
-    /// Context of the docker CLI to use
+    /// Swarm of `skep context ls`, or context of the docker CLI
     #[arg(short, long, global = true, conflicts_with = "host", help_heading = "Connection")]
     #[arg(add = ArgValueCandidates::new(context_names))]
     pub(crate) context: Option<String>,
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-pub(crate) fn docker_directory() -> PathBuf {
-    variable("DOCKER_CONFIG").map_or_else(|| std::env::home_dir().unwrap_or_default().join(".docker"), PathBuf::from)
 }
 
 /// docker's `config.json`.
@@ -84,14 +79,82 @@ fn contexts() -> impl Iterator<Item = (PathBuf, Meta)> {
     })
 }
 
-fn context_names() -> Vec<CompletionCandidate> {
-    contexts().map(|(_, meta)| meta.name.into()).collect()
+pub(crate) fn context_names() -> Vec<CompletionCandidate> {
+    let own = KnownSwarms::read().unwrap_or_default().swarms.into_keys();
+    BTreeSet::from_iter(contexts().map(|(_, meta)| meta.name).chain(own)).into_iter().map(Into::into).collect()
+}
+
+fn config() -> Config {
+    read_json(&docker_directory().join("config.json")).unwrap_or_default()
+}
+
+/// Makes a swarm skep's current one, or with `None` leaves the choice to docker's context.
+pub(crate) fn choose(known: &mut KnownSwarms, name: Option<&str>) -> anyhow::Result<()> {
+    (known.current, known.dockers_then) = (name.map(str::to_owned), config().current_context);
+    for name in ["SKEP_URL", "DOCKER_HOST", "DOCKER_CONTEXT"].into_iter().filter(|name| variable(name).is_some()) {
+        eprintln!("WARNING: the variable {name} is set, and counts instead: unset it.");
+    }
+    known.write()
+}
+
+/// Stores a swarm and chooses it. One that is reached by SSH also becomes a context of the docker CLI.
+pub(crate) fn remember(name: &str, swarm: KnownSwarm) -> anyhow::Result<()> {
+    let mut known = KnownSwarms::read()?;
+    let earlier = known.swarms.get(name).map(|earlier| &earlier.url);
+    let is_users_own = contexts().any(|(_, meta)| meta.name == name && meta.endpoints.docker.host.as_ref() != earlier);
+    if swarm.url.starts_with("ssh://") && !is_users_own {
+        let meta =
+            serde_json::json!({ "Name": name, "Metadata": {}, "Endpoints": { "docker": { "Host": swarm.url } } });
+        let file = format!("contexts/meta/{}/meta.json", hex::encode(Sha256::digest(name)));
+        store(&docker_directory().join(file), meta.to_string().as_bytes())?;
+    }
+    known.swarms.insert(name.to_owned(), swarm);
+    choose(&mut known, Some(name))
+}
+
+/// The address that a name stands for now, for skep or for docker.
+pub(crate) fn address_of(name: &str) -> anyhow::Result<Option<String>> {
+    let own = KnownSwarms::read()?.swarms.remove(name).map(|swarm| swarm.url);
+    Ok(own.or_else(|| contexts().find(|(_, meta)| meta.name == name)?.1.endpoints.docker.host))
 }
 
 impl Daemon {
+    /// The one of skep's own swarms that is meant.
+    pub(crate) fn known(&self) -> anyhow::Result<Option<(String, KnownSwarm)>> {
+        if self.context.is_none() && self.address().is_some() {
+            return Ok(None);
+        }
+        let mut known = KnownSwarms::read()?;
+        let name = self.context.clone().or(variable("DOCKER_CONTEXT")).or_else(|| {
+            let current = known.current.clone()?;
+            // A later `docker context use` of a server counts. Docker Desktop switches to its own by itself.
+            let is_server = |name: &String| {
+                of_context(name)
+                    .is_ok_and(|client| ["ssh:", "tcp:"].iter().any(|scheme| client.host.starts_with(scheme)))
+            };
+            Some(
+                config()
+                    .current_context
+                    .filter(|now| known.dockers_then.as_ref() != Some(now) && is_server(now))
+                    .unwrap_or(current),
+            )
+        });
+        Ok(name.and_then(|name| known.swarms.remove_entry(&name)))
+    }
+
+    fn address(&self) -> Option<String> {
+        self.host.clone().or(variable("SKEP_URL")).or(variable("DOCKER_HOST"))
+    }
+
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
-        let config: Config = read_json(&docker_directory().join("config.json")).unwrap_or_default();
-        let host = self.host.clone().or(variable("DOCKER_HOST"));
+        with_token(match self.known()? {
+            Some((name, swarm)) => swarm.client(&name)?,
+            None => self.as_docker_chooses()?,
+        })
+    }
+
+    pub(crate) fn as_docker_chooses(&self) -> anyhow::Result<Client> {
+        let (config, host) = (config(), self.address());
         let current = variable("DOCKER_CONTEXT").or(config.current_context);
         let mut client = match self.context.clone().or(current.filter(|_| host.is_none())).as_deref() {
             None | Some("" | "default") => {
@@ -106,22 +169,25 @@ impl Daemon {
         for (name, value) in config.http_headers {
             client.headers.insert(name.parse::<HeaderName>()?, value.parse()?);
         }
-        if let Some(token) = variable("SKEP_TOKEN") {
-            ensure!(
-                client.certificates.is_some() || !client.host.starts_with("tcp://"),
-                "SKEP_TOKEN needs TLS: set DOCKER_TLS_VERIFY"
-            );
-            client
-                .headers
-                .insert(AUTHORIZATION, format!("Bearer {}", token.trim()).parse().context("invalid SKEP_TOKEN")?);
-        }
         Ok(client)
     }
 }
 
+fn with_token(mut client: Client) -> anyhow::Result<Client> {
+    if let Some(token) = variable("SKEP_TOKEN") {
+        ensure!(
+            client.certificates.is_some() || !client.host.starts_with("tcp://"),
+            "SKEP_TOKEN needs TLS: set DOCKER_TLS_VERIFY"
+        );
+        client.headers.insert(AUTHORIZATION, format!("Bearer {}", token.trim()).parse().context("invalid SKEP_TOKEN")?);
+    }
+    Ok(client)
+}
+
 fn of_context(name: &str) -> anyhow::Result<Client> {
     let found = contexts().find(|(_, meta)| meta.name == name);
-    let (certificates, meta) = found.with_context(|| format!("context {name:?} not found: see `docker context ls`"))?;
+    let (certificates, meta) =
+        found.with_context(|| format!("context {name:?} not found: see `skep context ls` and `docker context ls`"))?;
     let endpoint = meta.endpoints.docker;
     ensure!(!endpoint.skip_tls_verify, "context {name:?} has skip-tls-verify, which is not supported: give it a ca");
     let host = endpoint.host.with_context(|| format!("context {name:?} has no host"))?;

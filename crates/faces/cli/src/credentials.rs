@@ -14,7 +14,7 @@ const MAX_FILE_BYTES: u64 = 64 * 1024;
 const S3: &str = "S3";
 const SFTP: &str = "SFTP";
 
-#[derive(Args, Default)]
+#[derive(Args, Default, Clone)]
 pub(crate) struct Credentials {
     /// File with the access key [default: the variable AWS_ACCESS_KEY_ID]
     #[arg(long, value_name = "FILE", help_heading = S3)]

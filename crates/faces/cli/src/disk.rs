@@ -6,12 +6,12 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use anyhow::Context;
 use skep_compose::{Entry, FileError, Files, Kind, Node, Options, Tracking};
 
 use self::git::Checkout;
+use crate::system;
 
 #[derive(Default)]
 pub(crate) struct Disk {
@@ -29,7 +29,9 @@ fn file_error(error: io::Error) -> FileError {
 }
 
 fn text(name: std::ffi::OsString) -> Result<String, FileError> {
-    name.into_string().map_err(|name| FileError::Other(format!("the name {name:?} is not UTF-8")))
+    name.into_string()
+        .map(|name| system::to_slashes(&name))
+        .map_err(|name| FileError::Other(format!("the name {name:?} is not UTF-8")))
 }
 
 fn read_within(reader: &mut dyn Read, limit: u64) -> Result<Vec<u8>, FileError> {
@@ -42,24 +44,26 @@ impl Files for Disk {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, FileError> {
         match path {
             "-" => self.input.get_or_init(|| read_within(&mut io::stdin(), limit)).clone(),
-            _ => read_within(&mut File::open(path).map_err(file_error)?, limit),
+            _ => read_within(&mut File::open(system::to_native(path)).map_err(file_error)?, limit),
         }
     }
 
     fn entry(&self, path: &str) -> Result<Entry, FileError> {
-        let metadata = fs::symlink_metadata(path).map_err(file_error)?;
+        let metadata = fs::symlink_metadata(system::to_native(path)).map_err(file_error)?;
         let kind = match metadata.file_type() {
             kind if kind.is_file() => Kind::File,
             kind if kind.is_dir() => Kind::Folder,
-            kind if kind.is_symlink() => Kind::Link(text(fs::read_link(path).map_err(file_error)?.into())?),
+            kind if kind.is_symlink() => {
+                Kind::Link(text(fs::read_link(system::to_native(path)).map_err(file_error)?.into())?)
+            }
             _ => Kind::Other,
         };
-        Ok(Entry { kind, mode: metadata.permissions().mode() & 0o7777, size: metadata.len() })
+        Ok(Entry { kind, mode: system::mode(&metadata), size: metadata.len() })
     }
 
     fn list(&self, path: &str) -> Result<Vec<String>, FileError> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(path).map_err(file_error)? {
+        for entry in fs::read_dir(system::to_native(path)).map_err(file_error)? {
             names.push(text(entry.map_err(file_error)?.file_name())?);
         }
         names.sort();
@@ -67,12 +71,7 @@ impl Files for Disk {
     }
 
     fn owner(&self, path: &str) -> (u32, u32) {
-        let Ok(metadata) = fs::symlink_metadata(path) else { return (0, 0) };
-        let unless_own = |id: u32, own: u32, of_sudo: &str| {
-            if id == own || self.variable(of_sudo) == Some(id.to_string()) { 0 } else { id }
-        };
-        let uid = unless_own(metadata.uid(), rustix::process::geteuid().as_raw(), "SUDO_UID");
-        (uid, unless_own(metadata.gid(), rustix::process::getegid().as_raw(), "SUDO_GID"))
+        fs::symlink_metadata(system::to_native(path)).map_or((0, 0), |file| system::owner(&file))
     }
 
     fn tracking(&self, project: &str, path: &str) -> Option<Tracking> {
@@ -80,6 +79,14 @@ impl Files for Disk {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
+        if cfg!(windows) {
+            match name {
+                "HOME" => return text(std::env::home_dir()?.into()).ok(),
+                "PWD" => return working_directory().ok(),
+                "COMPOSE_PATH_SEPARATOR" if std::env::var_os(name).is_none() => return Some(";".to_owned()),
+                _ => {}
+            }
+        }
         std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
     }
 }

@@ -17,29 +17,37 @@ mod consent;
 mod context;
 mod credentials;
 mod disk;
+mod docker_hint;
+pub mod entry;
 mod exposure;
 mod format;
+mod known_swarms;
 mod kubeconfig;
 mod log_stream;
+mod login;
 mod logins;
 mod network;
 mod node;
 mod output;
 mod pod;
+mod provision;
 mod proxy;
 mod quota;
 mod schedule;
 mod service;
 mod settings;
 mod stack;
+mod suggest;
 mod swarm;
 mod swarm_backup;
+mod system;
 mod time;
 mod timeline;
 mod top;
 mod tunnel;
 mod upgrade;
 mod volume;
+#[cfg(unix)]
 mod with_token;
 
 #[cfg(test)]
@@ -66,6 +74,12 @@ pub struct Group<T: Subcommand> {
 
 #[derive(Subcommand)]
 pub enum Command {
+    Setup(Box<provision::Setup>),
+    Takeover(Box<provision::Takeover>),
+    Login(login::Login),
+    /// List, choose and forget the swarms of `skep setup` and `skep login`
+    #[command(subcommand)]
+    Context(login::ContextCommand),
     /// Deploy a Compose project on the swarm, whole or not at all
     #[command(long_about = stack::DEPLOY_ABOUT, after_help = stack::DEPLOY_EXAMPLES)]
     Deploy(Box<stack::Deploy>),
@@ -103,6 +117,7 @@ pub enum Command {
     ///
     /// The program's DOCKER_HOST is a private socket that passes its requests on, with the token from SKEP_TOKEN or
     /// config.json.
+    #[cfg(unix)]
     WithToken(with_token::WithToken),
     /// Commands for swarms that `docker swarm` lacks
     Swarm(Group<swarm::SwarmCommand>),
@@ -142,6 +157,7 @@ pub enum Command {
     Proxy(Group<proxy::ProxyCommand>),
     /// Join standard input and output to the daemon, for --host ssh://
     #[command(hide = true)]
+    #[cfg(unix)]
     DialStdio(Daemon),
 }
 
@@ -152,6 +168,10 @@ impl Command {
 
     async fn perform(self) -> anyhow::Result<ExitCode> {
         match self {
+            Self::Setup(command) => Box::pin(command.run()).await?,
+            Self::Takeover(command) => Box::pin(command.run()).await?,
+            Self::Login(command) => command.run().await?,
+            Self::Context(command) => command.run().await?,
             Self::Deploy(command) => return command.run().await,
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
@@ -166,19 +186,27 @@ impl Command {
             Self::Timeline(command) => command.run().await?,
             Self::Shell(it) => return it.run().await,
             Self::PortForward(it) => it.run().await?,
+            #[cfg(unix)]
             Self::WithToken(command) => return command.run().await,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Node(group) => node::run(Api::of(&group.daemon)?, group.command).await?,
-            Self::Service(group) => return service::run(&Api::of(&group.daemon)?, group.command).await,
+            Self::Service(group) => {
+                let api = Api::of(&group.daemon)?;
+                return suggest::full_names(&api, "/services", service::run(&api, group.command).await).await;
+            }
             Self::Pod(group) => pod::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Schedule(group) => return schedule::run(&Api::of(&group.daemon)?, group.command).await,
             Self::Automation(group) => automation::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Quota(group) => quota::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
-            Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
+            Self::Volume(group) => {
+                let api = Api::of(&group.daemon)?;
+                suggest::full_names(&api, "/skep/volumes", volume::run(&api, group.command).await).await?;
+            }
             Self::Backup(group) => Box::pin(backup::run(group.daemon, group.command)).await?,
             Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,
             Self::Proxy(it) => proxy::run(&Api::of(&it.daemon)?, it.command).await?,
+            #[cfg(unix)]
             Self::DialStdio(daemon) => tunnel::dial_stdio(&daemon).await?,
         }
         Ok(ExitCode::SUCCESS)

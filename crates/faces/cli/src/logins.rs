@@ -11,7 +11,8 @@ use skep_api::stack::GitRequest;
 use skep_model::reference::Reference;
 
 use crate::api::{Api, decode, escaped};
-use crate::context::{docker_directory, read_json};
+use crate::context::read_json;
+use crate::known_swarms::docker_directory;
 use crate::output::{Line, to_stderr};
 
 const HUB: &str = "docker.io";

@@ -9,7 +9,7 @@ use skep_model::text::plain;
 use crate::api::Api;
 use crate::format::List;
 
-const SETTINGS: &str = "/skep/settings";
+pub(crate) const SETTINGS: &str = "/skep/settings";
 
 #[derive(Subcommand)]
 pub enum SettingsCommand {
@@ -54,7 +54,7 @@ pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<(
     Ok(())
 }
 
-fn change(argument: &str) -> anyhow::Result<(String, Option<String>)> {
+pub(crate) fn change(argument: &str) -> anyhow::Result<(String, Option<String>)> {
     let (key, value) = argument.split_once('=').context("write each setting as KEY=VALUE")?;
     let read = |path| std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
     let value = value.strip_prefix('@').map_or(Ok(value.to_owned()), read)?;

@@ -6,6 +6,7 @@
 
 mod build;
 mod change;
+mod contents;
 mod context;
 mod deploy;
 mod display;
@@ -174,6 +175,15 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
     }
     let mut api = Api::of(daemon)?;
     let _connection = api.share_ssh_connection()?;
+    let may_change = match &command {
+        StackCommand::Deploy(flags) => !flags.wait.quiet,
+        StackCommand::Rollback { wait, .. } => !wait.quiet,
+        other => matches!(other, StackCommand::Plan(_) | StackCommand::Rm { .. }),
+    };
+    if may_change && api.is_remote() {
+        let name = daemon.known()?.map(|(name, _)| format!(" {name}")).unwrap_or_default();
+        crate::output::to_stderr(&[Line::text(&format!("Using the swarm{name} at {}.", api.0.host))]);
+    }
     Box::pin(perform(&api, command)).await.map(ExitCode::from).map_err(explain_old_daemon)
 }
 

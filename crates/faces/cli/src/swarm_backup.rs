@@ -1,8 +1,6 @@
 //! `skep swarm backup` and `restore`: copy a backup between a file and the daemon, or restore one from a backup target.
 
 use std::io::{IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -25,6 +23,7 @@ use tokio_util::io::ReaderStream;
 
 use crate::api::Api;
 use crate::credentials::{Credentials, read_recovery_key};
+use crate::system;
 
 #[derive(Subcommand)]
 pub enum BackupCommand {
@@ -237,7 +236,7 @@ async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
     let name = file.file_name().with_context(|| format!("{} is not a file name", file.display()))?;
     let partial = file.with_file_name(format!(".{}.{}", name.to_string_lossy(), std::process::id()));
     let write = async {
-        let mut out = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+        let mut out = skep_os::file::create_new(&partial, 0o600)?;
         let header = receive(response, &mut out).await?;
         skep_os::file::put_in_place(&out, &partial, file, Durability::Synced)?;
         anyhow::Ok(header)
@@ -288,8 +287,8 @@ fn print_summary((header, bytes): &(Vec<u8>, u64), place: &str) -> anyhow::Resul
 
 async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow::Result<()> {
     let input: Box<dyn AsyncRead + Send + Unpin> = if file == Path::new("-") {
-        let stdin = std::io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
-        Box::new(tokio::fs::File::from_std(stdin.into()))
+        let stdin = system::unbuffered(std::io::stdin()).context("cannot read standard input")?;
+        Box::new(tokio::fs::File::from_std(stdin))
     } else {
         let opened = tokio::fs::File::open(file).await;
         Box::new(opened.with_context(|| format!("cannot open {}", file.display()))?)

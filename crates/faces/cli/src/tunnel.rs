@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal};
 use std::net::IpAddr;
-use std::os::fd::AsFd;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
@@ -14,11 +13,10 @@ use skep_model::container::StringOrList;
 use skep_model::text::plain;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::{Api, decode, escaped};
-use crate::complete;
 use crate::context::Daemon;
+use crate::{complete, system};
 
 #[derive(Args)]
 pub struct Shell {
@@ -80,7 +78,7 @@ impl Shell {
         let exec = format!("/exec/{}", escaped(&id));
         let connection =
             api.upgrade(&format!("{exec}/start"), &ExecStart { tty: true, ..ExecStart::default() }).await?;
-        tokio::spawn(follow_size(api.clone(), exec.clone()));
+        tokio::spawn(follow_size(api.clone(), exec.clone(), (width, height)));
         terminal::enable_raw_mode()?;
         let joined = join_stdio(connection).await;
         terminal::disable_raw_mode().and(joined)?;
@@ -90,17 +88,21 @@ impl Shell {
     }
 }
 
-async fn follow_size(api: Api, exec: String) -> anyhow::Result<()> {
-    let mut changes = signal(SignalKind::window_change())?;
-    while changes.recv().await.is_some() {
+/// It polls, because Windows has no signal for a new size.
+async fn follow_size(api: Api, exec: String, mut known: (u16, u16)) -> anyhow::Result<()> {
+    loop {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         let (width, height) = terminal::size()?;
-        api.post(&format!("{exec}/resize?w={width}&h={height}"), &()).await?;
+        if known != (width, height) {
+            known = (width, height);
+            api.post(&format!("{exec}/resize?w={width}&h={height}"), &()).await?;
+        }
     }
-    Ok(())
 }
 
+#[cfg(unix)]
 pub(crate) async fn dial_stdio(daemon: &Daemon) -> anyhow::Result<()> {
-    let host = daemon.client()?.host;
+    let host = daemon.as_docker_chooses()?.host;
     let socket = tokio::net::UnixStream::connect(host.trim_start_matches("unix://")).await;
     // The client may go away at any time.
     let _ = join_stdio(socket.with_context(|| format!("cannot connect to the daemon at {host}"))?).await;
@@ -109,8 +111,8 @@ pub(crate) async fn dial_stdio(daemon: &Daemon) -> anyhow::Result<()> {
 
 /// Returns when the connection's output has ended.
 async fn join_stdio(connection: impl AsyncRead + AsyncWrite + Send + 'static) -> io::Result<()> {
-    let file = |stream: &dyn AsFd| stream.as_fd().try_clone_to_owned().map(|it| tokio::fs::File::from_std(it.into()));
-    let (mut input, mut output) = (file(&io::stdin())?, file(&io::stdout())?);
+    let [mut input, mut output] =
+        [system::unbuffered(io::stdin())?, system::unbuffered(io::stdout())?].map(tokio::fs::File::from_std);
     let (mut reader, mut writer) = tokio::io::split(connection);
     tokio::spawn(async move { tokio::io::copy(&mut input, &mut writer).await.and(writer.shutdown().await) });
     tokio::io::copy(&mut reader, &mut output).await.map(drop)

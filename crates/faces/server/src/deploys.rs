@@ -2,10 +2,20 @@
 
 use std::sync::Arc;
 
-use skep_builder::Builder;
-use skep_deployer::{Author, Host};
+use axum::body::Body;
+use axum::extract::Request;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+use skep_builder::ClassicRequest;
+use skep_deployer::{Author, Host, Messages};
 use skep_model::Labels;
+use tokio_util::codec::{FramedRead, LinesCodec};
+use tokio_util::io::StreamReader;
 
+use crate::error::{ApiError, Result};
+use crate::remote;
+use crate::routes::image_transfer::body_stream;
 use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
@@ -16,11 +26,50 @@ pub(crate) fn start(state: &ServerState) {
 }
 
 impl Host for ServerState {
-    fn builder(&self, author: &Author) -> Builder {
-        ImageCaller::new(self, &author.label, &author.caller.role).builder()
+    fn build<'a>(
+        &'a self,
+        author: &Author,
+        node: Option<&'a str>,
+        request: ClassicRequest,
+    ) -> BoxFuture<'a, Result<Messages, String>> {
+        let caller = ImageCaller::new(self, &author.label, &author.caller.role);
+        Box::pin(async move {
+            match node {
+                None => caller.builder().build(request).await.map_err(|error| error.to_string()),
+                Some(node) => build_on(self, &caller, node, request).await.map_err(|error| error.message),
+            }
+        })
     }
 
     fn network_options(&self) -> Labels {
         self.about().default_network_options.get("overlay").cloned().unwrap_or_default()
     }
+}
+
+async fn build_on(state: &ServerState, caller: &ImageCaller, node: &str, build: ClassicRequest) -> Result<Messages> {
+    const MAX_LINE_BYTES: usize = 1 << 20;
+    let pairs = build.query.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+    let head = Request::post(format!("/build?{query}"))
+        .header("x-registry-config", build.logins)
+        .header("x-skep-build-secrets", build.secrets);
+    let mut request =
+        head.body(Body::from_stream(build.context)).map_err(|error| ApiError::internal(error.to_string()))?;
+    caller.hand_over(&mut request)?;
+    let node = state.node().node_inspect(node)?.id;
+    let response = remote::connect(state, &node)
+        .await?
+        .send_request(request)
+        .await
+        .map_err(|error| remote::connection_lost(&node, &error))?;
+    let is_refused = !response.status().is_success();
+    let body = StreamReader::new(body_stream(Body::new(response.into_body())));
+    let messages = FramedRead::new(body, LinesCodec::new_with_max_length(MAX_LINE_BYTES)).map(move |line| {
+match line.ok().and_then(|line| serde_json::from_str::<Value>(&line).ok()) {
+Some(refusal) if is_refused => json!({ "error": refusal["message"] }),
+Some(message) => message,
+None => json!({ "error": "the connection to the node that builds was lost", "errorDetail": { "temporary": true } }),
+}
+});
+    Ok(messages.boxed())
 }

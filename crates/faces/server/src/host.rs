@@ -28,7 +28,7 @@ pub(crate) fn facts() -> Facts {
     let v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     Facts {
         kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-        machine: std::env::consts::ARCH.to_owned(),
+        machine: skep_os::machine::architecture().to_owned(),
         operating_system: Some(field("PRETTY_NAME")).filter(|n| !n.is_empty()).unwrap_or_else(|| "Linux".into()),
         os_version: field("VERSION_ID"),
         cpus: std::thread::available_parallelism().map_or(1, usize::from),

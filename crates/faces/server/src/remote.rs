@@ -18,9 +18,11 @@ use skep_api::container::CreatedExec;
 use skep_model::NodeId;
 use skep_os::locked;
 
+use crate::auth::Caller;
 use crate::error::{ApiError, Result};
 use crate::extract::{set_object, set_path};
-use crate::route::{Forward, Route};
+use crate::route::{Forward, Need, Route};
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
 /// An HTTP connection to a node's API.
@@ -142,6 +144,11 @@ pub(crate) async fn send(
     mut request: Request<Body>,
     node_id: &NodeId,
 ) -> Result<Response<Body>> {
+    if matches!(route.need, Need::AnyStack)
+        && let Some(caller) = request.extensions().get::<Caller>()
+    {
+        ImageCaller::new(state, &caller.name, &caller.role).hand_over(&mut request)?;
+    }
     let sender = connect(state, node_id).await?;
     let version = request.extensions().get::<ApiVersion>().copied();
     // The node may run the first release, which refuses newer versions.

@@ -20,6 +20,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::images::routes,
         routes::image_transfer::routes,
         routes::build::routes,
+        routes::contents::routes,
         routes::networks::routes,
         routes::volumes::routes,
         routes::swarm::routes,

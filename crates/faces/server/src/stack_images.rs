@@ -1,9 +1,8 @@
 //! Applies an operator's rights to requests that build, load, tag or remove images. [`ImageRights`] has the rules.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use skep_access::ImageRights;
 use skep_builder::{Builder, ImageRules};
@@ -15,6 +14,9 @@ use skep_node::Node;
 use crate::auth::Caller;
 use crate::error::{ApiError, Result};
 use crate::state::ServerState;
+
+/// Header with the operator for whom a manager forwards a build.
+const TENANT: &str = "x-skep-tenant";
 
 /// The caller of a route for images that is open to operators. Its handler must reach images only through this.
 pub(crate) struct ImageCaller {
@@ -28,13 +30,22 @@ struct Operator {
     /// The caller's name and role. A caller whose role changes does not keep its build cache.
     identity: String,
     stacks: BTreeSet<String>,
-    node: Node,
+    /// `None` for a forwarded build, whose names the manager has checked against the swarm's services.
+    node: Option<Node>,
 }
 
 impl FromRequestParts<ServerState> for ImageCaller {
-    type Rejection = Infallible;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self> {
+        // It can only take rights away from the host's owner.
+        if parts.extensions.get::<Caller>().is_none()
+            && let Some(header) = parts.headers.get(TENANT)
+        {
+            let tenant = serde_json::from_slice(header.as_bytes());
+            let (identity, stacks) = tenant.map_err(|_| ApiError::invalid(format!("invalid header {TENANT}")))?;
+            return Ok(Self { state: state.clone(), operator: Some(Operator { identity, stacks, node: None }) });
+        }
         let caller = parts.extensions.get::<Caller>();
         let (name, role) = caller.map_or(("", &Role::Admin), |caller| (caller.name.as_str(), &caller.role));
         Ok(Self::new(state, name, role))
@@ -49,7 +60,7 @@ impl ImageCaller {
             Role::ReadOnly => Some(BTreeSet::new()),
         };
         let identity = format!("{name} ({role})");
-        let operator = stacks.map(|stacks| Operator { identity, stacks, node: state.node().clone() });
+        let operator = stacks.map(|stacks| Operator { identity, stacks, node: Some(state.node().clone()) });
         Self { state: state.clone(), operator }
     }
 
@@ -58,6 +69,23 @@ impl ImageCaller {
             Some(operator) => self.state.builder().for_tenant(&operator.identity, Box::new(operator.clone())),
             None => self.state.builder().clone(),
         }
+    }
+
+    /// Makes the node that gets this request apply the caller's rights.
+    pub(crate) fn hand_over(&self, request: &mut Request) -> Result<()> {
+        let Some(operator) = &self.operator else { return Ok(()) };
+        for (name, value) in form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()) {
+            match &*name {
+                "t" => self.may_name(&value)?,
+                "outputs" => return Err(ApiError::forbidden("outputs on another node need the role admin")),
+                _ => {}
+            }
+        }
+        let tenant = serde_json::json!([operator.identity, operator.stacks]).to_string();
+        request
+            .headers_mut()
+            .insert(TENANT, tenant.try_into().map_err(|_| ApiError::invalid("the caller's name is invalid"))?);
+        Ok(())
     }
 
     /// Returns the check of the names in an archive.
@@ -87,7 +115,8 @@ impl ImageCaller {
 impl Operator {
     /// Uses the swarm's present state, since a build can take long.
     fn ask<T>(&self, question: impl FnOnce(&ImageRights<'_>) -> Result<T, String>) -> Result<T, String> {
-        let view = self.node.view().map_err(|error| error.to_string())?;
+        let view =
+            self.node.as_ref().map(Node::view).transpose().map_err(|error| error.to_string())?.unwrap_or_default();
         question(&ImageRights { stacks: &self.stacks, view: &view })
     }
 }

@@ -17,8 +17,8 @@ pub(crate) use lab::LabCommand;
     name = "skep",
     version,
     about = "Docker Swarm in one binary, with its own container engine, for the stock docker CLI",
-    after_help = "Start with `skep lab up` for a swarm on this machine, or `skep daemon` for one host; then use `docker`, \
-                  or `skep deploy` in a folder with a Compose file.",
+    after_help = "Start with `skep setup USER@HOST…` for your servers, or `skep lab up` for a swarm on this machine. \
+                  Then run `skep deploy` in a folder with a Compose file.",
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
@@ -66,6 +66,13 @@ pub(crate) enum Command {
     /// Install a new program and watch its daemon start; started by the daemon
     #[command(hide = true)]
     UpgradeGuard { job: PathBuf },
+    /// Carry out the requests of `skep setup` and `skep takeover`, which start it by SSH
+    #[command(hide = true)]
+    Provision {
+        /// Be a daemon that leaves nothing behind
+        #[arg(long)]
+        rehearse: bool,
+    },
     /// Run as pid 1 of a lab host; started by `skep lab`
     #[command(hide = true)]
     LabHost { spec: String },
@@ -131,7 +138,7 @@ pub(crate) struct DaemonFlags {
     pub(crate) kernel_without: DisabledFeatures,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, clap::Args, Default)]
 pub(crate) struct AdoptFlags {
     /// Data root of dockerd
     #[arg(long, default_value = "/var/lib/docker", value_name = "DIRECTORY")]

@@ -11,6 +11,7 @@ use skep_engine::Engine;
 
 use crate::cache::{Cache, CacheLimit, CachePeers, Prune, Record, Usage};
 use crate::classic::{Builds, ClassicRequest};
+use crate::contents::Contents;
 use crate::error::Result;
 use crate::grpc::Service;
 use crate::job::{BuilderConfig, Host};
@@ -81,6 +82,11 @@ impl Builder {
     #[boxed]
     pub async fn build(&self, request: ClassicRequest) -> Result<BoxStream<'static, serde_json::Value>> {
         self.classic.start(self.host.clone(), request).await
+    }
+
+    /// Opens the caller's store with this name. Blocks.
+    pub fn contents(&self, name: &str) -> Result<Contents> {
+        Contents::open(&self.host, name)
     }
 
     pub fn cancel(&self, build_id: &str) {

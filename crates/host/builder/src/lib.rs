@@ -14,6 +14,7 @@
 mod builder;
 mod cache;
 mod classic;
+mod contents;
 mod error;
 mod export;
 mod files;
@@ -28,6 +29,7 @@ mod wire;
 pub use builder::Builder;
 pub use cache::{CacheLimit, CachePeers, CacheSearch, Prune, Record, Usage};
 pub use classic::ClassicRequest;
+pub use contents::Contents;
 pub use error::BuildError;
 pub use job::BuilderConfig;
 pub use tenant::ImageRules;

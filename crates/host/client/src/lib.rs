@@ -5,6 +5,7 @@
 
 mod blocking;
 pub mod plugin;
+mod pool;
 mod ssh;
 #[cfg(feature = "tls")]
 mod tls;
@@ -22,9 +23,10 @@ use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_boxed::boxed;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 pub use blocking::BlockingClient;
+pub use pool::Pool;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -58,12 +60,14 @@ pub fn empty() -> Body {
 #[derive(Clone, Debug)]
 pub struct Client {
     pub host: String,
-    /// For TLS: a directory with `ca.pem`, and perhaps the client's `cert.pem` and `key.pem`.
+    /// For TLS: a directory that may have `ca.pem`, and the client's `cert.pem` and `key.pem`.
     pub certificates: Option<PathBuf>,
     /// They are added to every request.
     pub headers: HeaderMap,
     /// For SSH: options such as `BatchMode=yes`.
     pub ssh_options: Vec<String>,
+    /// With it, connections are used again.
+    pub pool: Option<Pool>,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -72,15 +76,21 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 impl Client {
     /// `host` is a value of `DOCKER_HOST`: `unix:///path`, `tcp://address[:port]` or `ssh://[user@]host[:port]`.
     pub fn new(host: impl Into<String>) -> Self {
-        Self { host: host.into(), certificates: None, headers: HeaderMap::new(), ssh_options: Vec::new() }
+        Self { host: host.into(), certificates: None, headers: HeaderMap::new(), ssh_options: Vec::new(), pool: None }
     }
 
-    /// Sends one request on a new connection. If the daemon reports an error, its message is the error.
+    /// Sends one request. If the daemon reports an error, its message is the error.
     #[boxed]
     pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, Error> {
         request.headers_mut().extend(self.headers.clone());
-        let mut connection = self.connect().await?;
+        let mut connection = match self.pool.as_ref().and_then(Pool::take) {
+            Some(idle) => idle,
+            None => self.connect().await?,
+        };
         let response = connection.send_request(request).await.map_err(no_answer)?;
+        if let Some(pool) = &self.pool {
+            pool.keep(connection);
+        }
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
         }
@@ -108,20 +118,27 @@ impl Client {
 
     async fn stream(&self) -> Result<Box<dyn Stream>, AnyError> {
         match self.host.split_once("://") {
-            Some(("unix", path)) => Ok(Box::new(UnixStream::connect(path).await?)),
-            Some(("tcp", address)) => {
-                let port = if self.certificates.is_some() { 2376 } else { 2375 };
+            #[cfg(unix)]
+            Some(("unix", path)) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+            Some((scheme @ ("tcp" | "https"), address)) => {
+                let port = if scheme == "https" {
+                    443
+                } else if self.certificates.is_some() {
+                    2376
+                } else {
+                    2375
+                };
                 let address = address.trim_end_matches('/');
                 let address = if address.contains(':') { address.to_owned() } else { format!("{address}:{port}") };
                 let stream = TcpStream::connect(&address).await?;
                 stream.set_nodelay(true)?;
-                match &self.certificates {
-                    Some(files) => secure(&address, stream, files).await,
-                    None => Ok(Box::new(stream)),
+                if scheme == "tcp" && self.certificates.is_none() {
+                    return Ok(Box::new(stream));
                 }
+                secure(&address, stream, self.certificates.as_deref()).await
             }
-            Some(("ssh", address)) => Ok(Box::new(ssh::connect(address, &self.ssh_options)?)),
-            _ => Err(format!("unix://, tcp:// and ssh:// are understood, not {:?}", self.host).into()),
+            Some(("ssh", address)) => Ok(ssh::connect(address, &self.ssh_options)?),
+            _ => Err(format!("unix://, tcp://, https:// and ssh:// are understood, not {:?}", self.host).into()),
         }
     }
 
@@ -140,12 +157,12 @@ fn no_answer(error: hyper::Error) -> Error {
 }
 
 #[cfg(feature = "tls")]
-async fn secure(address: &str, stream: TcpStream, files: &Path) -> Result<Box<dyn Stream>, AnyError> {
+async fn secure(address: &str, stream: TcpStream, files: Option<&Path>) -> Result<Box<dyn Stream>, AnyError> {
     Ok(Box::new(tls::connect(address, stream, files).await?))
 }
 
 #[cfg(not(feature = "tls"))]
-async fn secure(_address: &str, _stream: TcpStream, _files: &Path) -> Result<Box<dyn Stream>, AnyError> {
+async fn secure(_address: &str, _stream: TcpStream, _files: Option<&Path>) -> Result<Box<dyn Stream>, AnyError> {
     Err("this program has no TLS".into())
 }
 

@@ -14,19 +14,30 @@ use crate::AnyError;
 pub(crate) async fn connect(
     address: &str,
     stream: TcpStream,
-    directory: &Path,
+    directory: Option<&Path>,
 ) -> Result<TlsStream<TcpStream>, AnyError> {
     let name = address.rsplit_once(':').map_or(address, |(name, _)| name).trim_matches(['[', ']']).to_owned();
     let connector = TlsConnector::from(Arc::new(configuration(directory)?));
-    Ok(connector.connect(ServerName::try_from(name)?, stream).await?)
+    connector.connect(ServerName::try_from(name.clone())?, stream).await.map_err(|error| {
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+Some(rustls::Error::InvalidCertificate(_)) => format!(
+"{error}. The dashboard's port has a certificate for {name} if that is the setting dashboard.domain. For an \
+ address or a private name, put the output of `skep proxy ca` in a file, and name it in SSL_CERT_FILE").into(),
+_ => error.into(),
+}
+    })
 }
 
-fn configuration(directory: &Path) -> Result<rustls::ClientConfig, AnyError> {
-    let path = |name: &str| directory.join(name);
+fn configuration(directory: Option<&Path>) -> Result<rustls::ClientConfig, AnyError> {
+    let path = |name: &str| directory.map(|directory| directory.join(name)).unwrap_or_default();
     let unreadable = |name: &'static str| move |error| format!("cannot read {name}: {error}");
     let mut roots = rustls::RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path("ca.pem")).map_err(unreadable("ca.pem"))? {
-        roots.add(certificate?)?;
+    if path("ca.pem").exists() {
+        for certificate in CertificateDer::pem_file_iter(path("ca.pem")).map_err(unreadable("ca.pem"))? {
+            roots.add(certificate?)?;
+        }
+    } else {
+        roots.add_parsable_certificates(skep_os::roots::load());
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)

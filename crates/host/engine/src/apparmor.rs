@@ -24,6 +24,9 @@ pub enum Support {
 }
 
 pub fn support() -> Support {
+    if skep_os::machine::is_in_user_namespace() {
+        return Support::Absent;
+    }
     if std::fs::File::open(LOADED_PROFILES).is_err() || Path::new("/.dockerenv").exists() {
         Support::Absent
     } else if parser().is_none() {

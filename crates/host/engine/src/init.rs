@@ -22,7 +22,10 @@ pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
     let mut args = args.peekable();
     let is_private = args.next_if_eq(PRIVATE).is_some();
     let words: Result<Vec<CString>, _> = args.skip_while(|word| word == "--").map(CString::new).collect();
-    let Some(words) = words.ok().filter(|words| !words.is_empty()) else { return ExitCode::from(2) };
+    let Some(words) = words.ok().filter(|words| !words.is_empty()) else {
+        eprintln!("skep: to make a swarm, run `skep setup USER@HOST` on your laptop, or `docker swarm init` on a host");
+        return ExitCode::from(2);
+    };
     let all = SigSet::all();
     if all.thread_block().is_err() {
         return ExitCode::FAILURE;

@@ -167,7 +167,7 @@ impl Entry {
 
     pub(super) fn is_opaque(&self) -> bool {
         let mut value = [0; 1];
-        rustix::fs::getxattr(&self.path, "trusted.overlay.opaque", &mut value[..]) == Ok(1) && value == *b"y"
+        rustix::fs::getxattr(&self.path, crate::unpack::opaque_attribute(), &mut value[..]) == Ok(1) && value == *b"y"
     }
 
     fn modified(&self) -> Timespec {

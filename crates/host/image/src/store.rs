@@ -285,6 +285,18 @@ impl ImageStore {
         Ok(())
     }
 
+    /// Gives an image a name that it had in another engine of this host. That may be a registry's digest, which this
+    /// store cannot check.
+    #[boxed]
+    pub async fn adopt_name(&self, id: &ImageId, name: &str) -> Result<()> {
+        let reference = parse_reference(name)?;
+        let key = match reference.digest.as_deref().and_then(|digest| digest.parse().ok()) {
+            Some(digest) => crate::state::digest_key(&reference, &digest),
+            None => tag_key(&reference),
+        };
+        self.change(|state| state.name(key.clone(), id.clone(), now())).await.map(drop)
+    }
+
     /// `docker tag`: gives `source` another name, `repo[:tag]`.
     #[boxed]
     pub async fn tag(&self, source: &str, target: &str) -> Result<()> {

@@ -171,8 +171,10 @@ pub struct Unpublished {
 }
 
 /// The facts about an image that a deploy needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LookedUp {
+    /// The architectures for which the image exists; empty if they are not known.
+    pub architectures: Vec<String>,
     /// The digest or id to pin it to. `None` if each node uses its own image of that name.
     pub digest: Option<String>,
     /// The paths of its `VOLUME` instructions.

@@ -3,7 +3,7 @@
 //! The tar is not trusted: the kernel resolves every path inside the layer's root (`openat2` with `RESOLVE_IN_ROOT`).
 //! So neither `..`, nor an absolute name, nor a symlink from an earlier entry can lead outside. The last component is
 //! never followed. Whiteouts (`.wh.name`, `.wh..wh..opq`) become overlayfs's own marks: a character device 0/0 and the
-//! xattr `trusted.overlay.opaque`.
+//! xattr of [`opaque_attribute`].
 
 #[cfg(test)]
 mod properties;
@@ -19,6 +19,7 @@ use rustix::fs::{
     lsetxattr, mkdirat, mknodat, openat, openat2, statat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
+use skep_os::machine::is_in_user_namespace;
 use skep_tarball::{DEFAULT_ACL, ExtractError, Member, Reader, is_of_overlayfs};
 use tar::EntryType;
 
@@ -240,7 +241,7 @@ impl Unpacker {
         }
         if covered == Covered::Whiteout {
             // The directory was removed and is created again, so nothing from lower layers may be visible.
-            set_xattr(parent, name, "trusted.overlay.opaque", b"y")?;
+            set_xattr(parent, name, opaque_attribute(), b"y")?;
         }
         set_attributes(parent, name, member, self.placement.is_some())
     }
@@ -262,6 +263,10 @@ impl Unpacker {
             EntryType::Symlink => symlinkat(&*member.target, parent, name)?,
             // The file already has its attributes.
             EntryType::Link => return self.hard_link(parent, name, member),
+            // A container there could not open the device either.
+            EntryType::Char | EntryType::Block if is_in_user_namespace() => {
+                mknodat(parent, name, FileType::RegularFile, private, 0)?
+            }
             EntryType::Char => mknodat(parent, name, FileType::CharacterDevice, private, member.device)?,
             EntryType::Block => mknodat(parent, name, FileType::BlockDevice, private, member.device)?,
             EntryType::Fifo => mknodat(parent, name, FileType::Fifo, private, 0)?,
@@ -391,6 +396,11 @@ pub fn set_mode_unless_link(directory: impl AsFd, name: impl rustix::path::Arg, 
     rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
 }
 
+/// The attribute by which overlayfs knows a folder that hides those of lower layers.
+pub(crate) fn opaque_attribute() -> &'static str {
+    if is_in_user_namespace() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
+}
+
 fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Result<(), Errno> {
     // `lsetxattrat` needs Linux 6.13. The path of the directory's descriptor has the same effect.
     let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
@@ -398,7 +408,7 @@ fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Re
     match lsetxattr(&*path, key, value, XattrFlags::empty()) {
         // Attributes that the file system does not support are ignored, as in moby. Symlinks and devices cannot have
         // user.* attributes.
-        Err(Errno::NOTSUP | Errno::PERM) if !key.starts_with("trusted.overlay.") => {
+        Err(Errno::NOTSUP | Errno::PERM) if key != opaque_attribute() => {
             tracing::debug!(key, name = %lossy(name), "ignoring an unsupported xattr");
             Ok(())
         }
@@ -410,7 +420,7 @@ fn whiteout(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Failure> {
     if name == OPAQUE {
         let mut path = format!("/proc/self/fd/{}", parent.as_raw_fd()).into_bytes();
         path.extend_from_slice(b"/.");
-        rustix::fs::setxattr(&*path, "trusted.overlay.opaque", b"y", XattrFlags::empty())?;
+        rustix::fs::setxattr(&*path, opaque_attribute(), b"y", XattrFlags::empty())?;
         return Ok(());
     }
     if name.starts_with(WHITEOUT_META) {
@@ -424,7 +434,7 @@ fn whiteout(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Failure> {
         Err(Errno::NOENT) => Ok(mknodat(parent, hidden, FileType::CharacterDevice, Mode::empty(), 0)?),
         // The same layer removes the lower directory and creates a new one.
         Ok(there) if FileType::from_raw_mode(there.st_mode) == FileType::Directory => {
-            Ok(set_xattr(parent, hidden, "trusted.overlay.opaque", b"y")?)
+            Ok(set_xattr(parent, hidden, opaque_attribute(), b"y")?)
         }
         Ok(_) => Ok(()),
         Err(error) => Err(error.into()),

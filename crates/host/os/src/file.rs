@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -50,16 +49,20 @@ fn write_with_mode(path: &Path, contents: &[u8], durability: Durability, mode: u
     let draft = DraftName::beside(path);
     // Left by a crash; it may have other permissions.
     let _ = fs::remove_file(&draft.0);
-    let written = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&draft.0)
+    let written = create_new(&draft.0, mode)
         .and_then(|mut file| file.write_all(contents).map(|()| file))
         .and_then(|file| put_in_place(&file, &draft.0, path, durability));
     written.inspect_err(|_| {
         let _ = fs::remove_file(&draft.0);
     })
+}
+
+/// On Windows the file has the permissions of its folder instead of `mode`.
+pub fn create_new(path: &Path, #[cfg_attr(windows, expect(unused_variables))] mode: u32) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    options.write(true).create_new(true).open(path)
 }
 
 /// Gives a finished file its name. `draft` is where it was written, in the same directory as `path`.
@@ -77,7 +80,8 @@ pub fn put_in_place(file: &File, draft: &Path, path: &Path, durability: Durabili
 /// Makes the names in a directory durable: without this, a power failure can take a new file away.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
-    File::open(directory)?.sync_all()
+    // Windows cannot open a directory as a file.
+    if cfg!(windows) { Ok(()) } else { File::open(directory)?.sync_all() }
 }
 
 /// Makes `path` an empty directory. The directory itself stays, since a full disk may have no room for another.

@@ -2,19 +2,27 @@
 //! threads for blocking work, the id of this boot, the size of the host's memory, its root certificates, facts
 //! about sockets, closing HTTP requests without a reset, and processes that outlive the daemon.
 //!
-//! Knows nothing of containers, images or swarms.
+//! Knows nothing of containers, images or swarms. The modules that the client needs also build for macOS and Windows.
 
+#[cfg(target_os = "linux")]
 pub mod boot;
 pub mod clock;
+#[cfg(target_os = "linux")]
 pub mod companion;
 pub mod file;
+#[cfg(target_os = "linux")]
+pub mod machine;
+#[cfg(target_os = "linux")]
 pub mod memory;
 pub mod roots;
+#[cfg(target_os = "linux")]
 pub mod socket;
+#[cfg(target_os = "linux")]
 pub mod sync;
 pub mod unread;
 
 mod blocking;
+#[cfg(target_os = "linux")]
 mod sys;
 
 pub use blocking::{

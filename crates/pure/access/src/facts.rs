@@ -153,6 +153,8 @@ pub enum MissingImage {
 
 #[derive(Clone, Debug, Default)]
 pub struct FoundImage {
+    /// The architectures for which it exists; empty if they are not known.
+    pub architectures: Vec<String>,
     /// `None` if each node runs its own image of that name.
     pub digest: Option<String>,
     /// Paths of its `VOLUME`s.

@@ -13,7 +13,7 @@ use skep_store::View;
 const DOMAIN: &str = "skep.internal";
 
 /// Returns the stack that a name belongs to.
-pub(crate) fn stack_of(name: &Reference) -> Option<&str> {
+pub fn stack_of(name: &Reference) -> Option<&str> {
     name.path.split_once('/').map(|(stack, _)| stack).filter(|_| name.domain == DOMAIN)
 }
 

@@ -52,7 +52,7 @@ pub use facts::{
     NewJoinToken, NodeImageQuery, SwarmKeys, TargetContent,
 };
 pub use homeless::{HomelessData, data_without_home};
-pub use images::ImageRights;
+pub use images::{ImageRights, stack_of};
 pub use intent::{
     BlobKind, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom, RestoreWish, RotateTokens,
     SigningRoot, StackRollback, TargetWish,

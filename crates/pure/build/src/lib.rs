@@ -26,3 +26,6 @@ mod error;
 mod word;
 
 pub use error::{Error, Lines};
+
+/// The refusal after which a client sends all of its files, instead of their digests.
+pub const MISSING_CONTENT: &str = "the build cache has lost a file that was sent earlier: send it again";

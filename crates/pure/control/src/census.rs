@@ -63,6 +63,10 @@ impl Census {
         let has_record = service.spec.workload.is_some() && !view.is_scheduled(&service.spec);
         let completed = match view.workload_progress(&service.id).and_then(|progress| progress.jobs.first()) {
             Some(job) if has_record => job.succeeded,
+            _ if service.was_completed_elsewhere() => match service.spec.mode {
+                Mode::ReplicatedJob { total_completions, .. } => total_completions,
+                Mode::GlobalJob | Mode::Global | Mode::Replicated { .. } => 0,
+            },
             Some(_) | None => count(&|task| is_job && task.status.state == TaskState::Complete),
         };
         let running = count(&|task| view.is_up(task));
@@ -103,7 +107,7 @@ pub fn desired_nodes<'a>(view: &'a View, service: &Service) -> BTreeSet<&'a Node
         }
     }
     let slots = NodeSlots::of(view, service);
-    let starts_tasks = !is_rolled_back_job(view, service);
+    let starts_tasks = !is_rolled_back_job(view, service) && !service.was_completed_elsewhere();
     let desired = view.nodes().filter(|node| match slots.on(node) {
         NodeSlot::Open => live.contains(&node.id) || (starts_tasks && !done.contains(&node.id)),
         NodeSlot::Frozen => live.contains(&node.id),

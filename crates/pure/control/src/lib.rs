@@ -35,6 +35,7 @@ mod anywhere;
 mod resources;
 mod schedule;
 
+pub mod architectures;
 pub mod automation;
 pub mod census;
 pub mod certificates;

@@ -150,6 +150,14 @@ pub fn check_name(name: &str) -> Result<(), Invalid> {
     invalid(format!("invalid name {name:?}: use up to 64 lower-case letters, digits and . _ - @"))
 }
 
+pub fn check_password(password: &str) -> Result<(), Invalid> {
+    const MIN_LETTERS: usize = 10;
+    if password.chars().count() < MIN_LETTERS {
+        return invalid(format!("a password needs at least {MIN_LETTERS} characters"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

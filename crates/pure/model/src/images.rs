@@ -3,7 +3,7 @@
 //!
 //! An image is named as in a container's spec, or by its id alone if it holds shipped files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +75,18 @@ pub fn pin_of(name: &str) -> Option<&str> {
 /// Whether the name is an id alone, which no registry can look up.
 pub fn is_bare_id(name: &str) -> bool {
     pin_of(name) == Some(name)
+}
+
+/// A node that builds a stack's images for its architecture.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BuildHost {
+    pub architecture: String,
+    /// Its id; null for the manager that answers.
+    pub node: Option<String>,
+    pub hostname: String,
+    /// The names of the request whose services may run on that architecture.
+    pub services: BTreeSet<String>,
 }
 
 #[cfg(test)]

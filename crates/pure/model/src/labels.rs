@@ -419,6 +419,12 @@ pub const ALL: &[Label] = &[
         "With `shared`, the containers of a task see the processes of each other",
     ),
     by_user(
+        "skep.job.completed",
+        Object::Service,
+        "`true`, `false` (default)",
+        "A new job counts as completed, and first runs at its next update. `skep takeover` sets it",
+    ),
+    by_user(
         "skep.userns",
         Object::Service,
         "`true`, `false` (default)",

@@ -258,3 +258,13 @@ impl VirtualIp {
         self.address.addr()
     }
 }
+
+pub const JOB_COMPLETED_LABEL: &str = "skep.job.completed";
+
+impl Service {
+    /// Whether this is a job whose present run was completed in another swarm.
+    pub fn was_completed_elsewhere(&self) -> bool {
+        self.job_iteration() == Some(0)
+            && self.spec.labels.get(JOB_COMPLETED_LABEL).is_some_and(|value| value == "true")
+    }
+}

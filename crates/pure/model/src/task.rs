@@ -327,9 +327,22 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
-    /// The images that a node needs for the container: the named ones, then those with its shipped files.
+    /// The images that nodes need for the container: the named ones, other builds, and those with its shipped files.
     pub fn images(&self) -> impl Iterator<Item = &str> {
-        self.named_images().chain(self.shipped.iter().filter_map(crate::shipped::Shipped::image))
+        let other_builds = self.builds().map(|(_, image)| image).filter(|image| *image != self.image);
+        self.named_images().chain(other_builds).chain(self.shipped.iter().filter_map(crate::shipped::Shipped::image))
+    }
+
+    /// Each architecture with its image, if the container's image was built for several.
+    pub fn builds(&self) -> impl Iterator<Item = (&str, &str)> {
+        let current = self.extras.iter().filter(|extras| extras.builds.values().any(|image| *image == self.image));
+        current.flat_map(|extras| &extras.builds).map(|(architecture, image)| (architecture.as_str(), image.as_str()))
+    }
+
+    /// The image that a node of this architecture runs.
+    pub fn image_for(&self, architecture: &str) -> &str {
+        let own = self.builds().find(|(built_for, _)| *built_for == crate::node::normal_architecture(architecture));
+        own.map_or(&self.image, |(_, image)| image)
     }
 
     /// The images that a user names: the container's own, then those that it mounts.

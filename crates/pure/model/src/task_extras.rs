@@ -19,6 +19,9 @@ pub struct Extras {
     /// The paths of the image's `VOLUME`s, kept so that a deploy of the same image needs no registry.
     #[serde(skip_serializing_if = "is_default")]
     pub image_volumes: Vec<String>,
+    /// The images of a build for several architectures, by architecture. They count while one is the container's image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub builds: BTreeMap<String, String>,
     /// A second name of the task's container on its host. It is no DNS name; the networks' aliases are.
     #[serde(skip_serializing_if = "is_default")]
     pub container_name: String,

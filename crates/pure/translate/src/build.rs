@@ -14,6 +14,8 @@ use crate::source::recipe;
 use crate::values::{extra_hosts, given, int, scalar, string, string_map, strings, ulimits};
 use crate::{blobs, names};
 
+const MAX_ARCHITECTURES: usize = 8;
+
 /// Service label with the image as the file names it. `docker stack services` shows it.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
@@ -137,7 +139,7 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
             return Err(input.refuse_key(section, format!("the image of {key} must be built again: {remedy}")));
         }
         let built = match input.bundle.images.get(*key) {
-            Some(id) if is_image_id(id) => Built::Image(id.clone()),
+            Some(id) if id.splitn(MAX_ARCHITECTURES, ',').all(is_image_id) => Built::Image(id.clone()),
             Some(_) => {
                 return Err(input.refuse_key(section, format!("the id of the built image of {key} is not sha256:HEX")));
             }
@@ -211,9 +213,7 @@ fn build(input: &Input<'_>, key: &str, service: &Node, section: &Node) -> Result
             input.refuse(entitlement, "build steps are never privileged: build it yourself, and name it in `image`")
         );
     }
-    if let Some(second) = section.list("platforms").get(1) {
-        input.warn(second, format!("{key} is built for one platform, and runs only on nodes that have it"));
-    }
+
     let context = context(input, section.get("context").unwrap_or(section))?;
     let dockerfile_inline = string(section, "dockerfile_inline");
     let mut additional_contexts = BTreeMap::new();

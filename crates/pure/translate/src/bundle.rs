@@ -42,7 +42,8 @@ pub struct Bundle {
     pub project_directory: String,
     /// Nothing is built: a service with `build` runs its `image`, or else the image of its last build.
     pub no_build: bool,
-    /// Ids of built images, as `sha256:…`, by the service's name in the Compose file.
+    /// Ids of built images, as `sha256:…`, by the service's name in the Compose file. Commas separate those of
+    /// several architectures.
     pub images: BTreeMap<String, String>,
     /// Paths of Compose files that an edit does not take from its revision.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -50,6 +51,9 @@ pub struct Bundle {
     /// Paths of data that is not in `Files`. The client imports it if the plan says so.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub data: Vec<String>,
+    /// SHA-256 of a JSON object with more `Files`, in the store of `/skep/contents` that has the stack's name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stored_files: String,
     /// Set on a client that imports data.
     #[serde(skip)]
     pub(crate) imports: bool,
@@ -74,6 +78,9 @@ pub struct BundleFile {
     /// Content of a file in Base64, instead of `Text`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub base64: String,
+    /// In `StoredFiles`: the SHA-256 of the content, which is in the same store.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub digest: String,
     /// Target of a symbolic link.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub link: String,
@@ -126,7 +133,7 @@ impl Bundle {
     }
 
     /// Returns the absolute path of a key of `files`.
-    pub(crate) fn path_of(&self, key: &str) -> String {
+    pub fn path_of(&self, key: &str) -> String {
         if key == STANDARD_INPUT { key.to_owned() } else { path::join(&self.folder(), key) }
     }
 
@@ -153,7 +160,7 @@ impl BundleFile {
         }
     }
 
-    pub(crate) fn bytes(&self) -> Result<Vec<u8>, String> {
+    pub fn bytes(&self) -> Result<Vec<u8>, String> {
         match (self.text.is_empty(), self.base64.is_empty()) {
             (_, true) => Ok(self.text.clone().into_bytes()),
             (true, false) => BASE64_STANDARD.decode(&self.base64).map_err(|_| "its content is not Base64".to_owned()),
@@ -162,7 +169,7 @@ impl BundleFile {
     }
 
     /// Returns the length of the content without decoding it.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.text.len() + self.base64.trim_end_matches('=').len() * 3 / 4
     }
 }

@@ -14,6 +14,7 @@
 
 mod blobs;
 mod build;
+mod build_hosts;
 mod bundle;
 mod container;
 mod history;

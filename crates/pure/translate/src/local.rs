@@ -99,6 +99,10 @@ impl<'a> LocalFiles<'a> {
         Ok(Self { archives, trees, ..files })
     }
 
+    pub(crate) fn shipped(&self) -> Vec<String> {
+        self.archives.keys().cloned().collect()
+    }
+
     /// Returns the writable trees, and the absolute paths of the data that is not in the bundle.
     pub(crate) fn finish(self) -> (Vec<TreeWish>, Vec<String>) {
         (self.trees.into_values().map(TreeDraft::finish).collect(), self.data.withheld.into_iter().collect())

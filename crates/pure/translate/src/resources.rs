@@ -76,9 +76,8 @@ fn placement(input: &Input<'_>, node: &Node) -> Result<Placement> {
         placement.preferences = rules.list("preferences").iter().map(|rule| string(rule, "spread")).collect();
         placement.max_replicas = input.count(rules, "max_replicas_per_node")?.unwrap_or(0);
     }
-    // A built image has one platform.
-    let first_built = node.get("build").and_then(|build| build.list("platforms").first());
-    if let Some(value) = given(node, "platform").or(first_built) {
+    let built = node.get("build").map(|build| build.list("platforms")).unwrap_or_default();
+    for value in given(node, "platform").map_or(built, std::slice::from_ref) {
         placement.platforms.push(platform(input, value)?);
     }
     Ok(placement)

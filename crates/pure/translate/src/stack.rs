@@ -33,6 +33,8 @@ pub struct Translation {
     pub files: Vec<String>,
     /// Absolute paths of the data that was left out of the bundle.
     pub withheld: Vec<String>,
+    /// Absolute paths of the mounted files and folders that are shipped to the nodes.
+    pub shipped: Vec<String>,
     /// Warnings of the load and of the translation.
     pub warnings: Vec<Problem>,
 }
@@ -59,6 +61,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
     let local = LocalFiles::read(&input)?;
     let mut services = services(&input, &local, &mut wish)?;
+    let shipped = local.shipped();
     let withheld;
     (wish.trees, withheld) = local.finish();
     let images = build::assign_images(&input, &mut services)?;
@@ -81,7 +84,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     }
     wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees)?;
     let files = project.files.iter().map(|file| file.name.clone()).collect();
-    Ok(Translation { wish, builds: images.builds, files, withheld, warnings: input.warnings.take() })
+    Ok(Translation { wish, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
 }
 
 fn check_project(input: &Input<'_>) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::build::{Build, Context};
 const DOCKERFILE: &str = "dockerfile";
 
 /// A top-level folder of the request's archive.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Clone)]
 pub enum UploadPart {
     /// The content of the folder at `path`. The first of `ignore_files` that exists says what is left out.
     Folder { path: String, ignore_files: Vec<String> },

@@ -8,8 +8,9 @@ use std::time::Duration;
 use base64::prelude::{BASE64_URL_SAFE, Engine};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use serde_json::Value;
-use skep_builder::{Builder, ClassicRequest};
+use skep_builder::ClassicRequest;
 use skep_image::ByteStream;
 use skep_model::access::Role;
 use skep_model::stack::git::DeployOptions;
@@ -32,6 +33,7 @@ const SHOWN_LINES: usize = 20;
 const KEPT_BYTES: usize = 16 << 10;
 const CHUNK_BYTES: usize = 256 << 10;
 
+type Starting<'a> = BoxFuture<'a, Result<crate::deployer::Messages, String>>;
 type Query = BTreeMap<String, Vec<String>>;
 
 pub(crate) struct Built {
@@ -40,8 +42,8 @@ pub(crate) struct Built {
 }
 
 /// The first line of an error has the reason. Further lines have the build's output, which may show its arguments.
-pub(crate) async fn run(
-    builder: &Builder,
+pub(crate) async fn run<'a>(
+    start: &(dyn Fn(ClassicRequest) -> Starting<'a> + Sync),
     role: &Role,
     commit: &Arc<Commit>,
     build: &Build,
@@ -61,7 +63,7 @@ pub(crate) async fn run(
         secrets: build.secrets_header(),
         context: archive(commit.clone(), parts),
     };
-    let built = tokio::time::timeout(TIMEOUT, follow(builder, request, log)).await;
+    let built = tokio::time::timeout(TIMEOUT, follow(start(request), log)).await;
     let id = match built {
         Ok(Ok(id)) => id,
         Ok(Err(Failure::Final(reason))) => return Err(failed(reason)),
@@ -85,8 +87,8 @@ enum Failure {
 }
 
 /// Returns the id of the image.
-async fn follow(builder: &Builder, request: ClassicRequest, mut log: Option<BuildLog>) -> Result<String, Failure> {
-    let mut messages = builder.build(request).await.map_err(|error| Failure::Final(error.to_string()))?;
+async fn follow(starting: Starting<'_>, mut log: Option<BuildLog>) -> Result<String, Failure> {
+    let mut messages = starting.await.map_err(Failure::Final)?;
     let (mut id, mut output) = (None, Vec::new());
     while let Some(message) = messages.next().await {
         log.iter_mut().for_each(|log| log.add(&message));

@@ -1,17 +1,21 @@
 //! Makes a [`Deployment`] from a bundle or from a commit. Loading runs on threads that may block.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use skep_access::git::check_wish;
 use skep_access::{Caller, Deployment};
-use skep_builder::Builder;
+use skep_builder::ClassicRequest;
 use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::Labels;
+use skep_model::images::BuildHost;
 use skep_model::reference::Reference;
 use skep_model::stack::Origin;
 use skep_model::stack::git::{DeployOptions, GitWish};
+use skep_model::task::Placement;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_node::{Node, NodeError, node_error};
 use skep_os::blocking;
@@ -28,11 +32,18 @@ const MAX_FETCHES: usize = 4;
 /// The name that errors give to the variables of a request.
 const ENV_FILE: &str = "/--env-file";
 
+/// The lines of a response to `POST /build`.
+pub type Messages = BoxStream<'static, serde_json::Value>;
+
 /// The parts of the daemon that depend on its options, which can be reloaded.
 pub trait Host: Send + Sync {
-    /// Returns the builder under the rules of the author's role.
-    fn builder(&self, author: &Author) -> Builder;
-
+    /// Starts a build under the rules of the author's role, on this node or the named one.
+    fn build<'a>(
+        &'a self,
+        author: &Author,
+        node: Option<&'a str>,
+        request: ClassicRequest,
+    ) -> BoxFuture<'a, Result<Messages, String>>;
     /// Returns the daemon's default options of overlay networks.
     fn network_options(&self) -> Labels;
 }
@@ -109,6 +120,17 @@ impl Deployer {
             fetches: Semaphore::new(MAX_FETCHES),
             busy: watch::Sender::default(),
         }
+    }
+
+    /// Returns a node that builds for each architecture on which these services may run.
+    pub fn build_hosts(&self, placements: &BTreeMap<String, Placement>) -> Result<Vec<BuildHost>, NodeError> {
+        let view = self.node.view()?;
+        Ok(self
+            .node
+            .info()
+            .node_id
+            .map(|own| skep_control::architectures::build_hosts(&view, &own, placements))
+            .unwrap_or_default())
     }
 
     /// Loads a bundle. With `base`, the things that it lacks come from that revision of its stack.
@@ -249,18 +271,16 @@ impl Deployer {
         let collected = blocking(move || collect(&files, name, &asked)).await;
         let (mut bundle, translation) = collected.map_err(refused)?;
         let mut warnings = Vec::new();
-        for build in translation.builds.iter().filter(|_| purpose == Purpose::Deploy) {
-            let built = builds::run(
-                &host.builder(author),
-                &author.caller.role,
-                &commit,
-                build,
-                &wish.options,
-                self.node.happenings().build_of(&build.image),
-            )
-            .await?;
-            bundle.images.insert(build.service.clone(), built.id);
-            warnings.extend(built.warning);
+        if purpose == Purpose::Deploy {
+            for (place, builds) in translation.builds_by_host(self.build_hosts(&translation.placements_of_builds())?) {
+                let start = |request| host.build(author, place.node.as_deref(), request);
+                for build in &builds {
+                    let log = self.node.happenings().build_of(&build.image);
+                    let built = builds::run(&start, &author.caller.role, &commit, build, &wish.options, log).await?;
+                    bundle.add_image(&build.service, &built.id);
+                    warnings.extend(built.warning);
+                }
+            }
         }
         let mut ready = self.prepare(host, author, bundle, None, &wish.options, purpose).await?;
         ready.deployment.origin = Origin::Git { commit: commit.hash.clone(), subject: commit.subject.clone() };

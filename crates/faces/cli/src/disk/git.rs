@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use skep_compose::{Tracking, path};
 use skep_model::shipped::is_in_any;
 
+use crate::system;
+
 pub(super) struct Checkout {
     /// Real path of the working tree.
     root: String,
@@ -18,7 +20,12 @@ pub(super) struct Checkout {
 fn git(folder: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
     // The setting could name a program to run.
-    command.args(["-C", folder, "-c", "core.fsmonitor="]).args(arguments).stdin(Stdio::null());
+    command
+        .arg("-C")
+        .arg(system::to_native(folder))
+        .args(["-c", "core.fsmonitor="])
+        .args(arguments)
+        .stdin(Stdio::null());
     let output = command.output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -26,7 +33,7 @@ fn git(folder: &str, arguments: &[&str]) -> Option<String> {
 impl Checkout {
     /// Returns `None` without git, and for a folder outside a repository.
     pub(super) fn of(folder: &str) -> Option<Self> {
-        let root = git(folder, &["rev-parse", "--show-toplevel"])?.trim_end_matches('\n').to_owned();
+        let root = system::to_slashes(git(folder, &["rev-parse", "--show-toplevel"])?.trim_end_matches('\n'));
         let list = |options: &[&str]| {
             let listed = git(&root, &[&["ls-files", "-z"], options].concat())?;
             Some(listed.split_terminator('\0').map(|path| path.trim_end_matches('/').to_owned()).collect())

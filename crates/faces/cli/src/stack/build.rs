@@ -1,22 +1,19 @@
 //! Builds a project's images on the daemon, several at a time. The nodes fetch them from there, without a registry.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, BufWriter, Write};
 
 use anyhow::{Context as _, bail};
-use bytes::Bytes;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
+use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use skep_model::overview::Tone;
 use skep_model::reference::Reference;
-use skep_translate::{Build, Context, Upload, UploadPart};
+use skep_translate::{Build, Bundle, Context, Translation, Upload, UploadPart};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::context;
 use super::display::{Display, FRAME, Form, Row};
 use super::words::short_digests;
+use super::{contents, context};
 use crate::api::{Api, LOGINS, query};
 use crate::logins;
 use crate::output::{Line, count, to_stderr};
@@ -107,9 +104,40 @@ fn next_job(jobs: &[Job]) -> Option<usize> {
     (0..jobs.len()).find(is_ready).filter(|_| running < PARALLEL_BUILDS)
 }
 
-/// Returns the ids of the images by service. The first failure cancels the other builds.
+/// Builds for each architecture on which the services may run, and adds the images to the bundle.
 pub(super) async fn build_all(
     api: &Api,
+    translation: &Translation,
+    bundle: &mut Bundle,
+    pull: bool,
+    form: Form,
+) -> anyhow::Result<()> {
+    if translation.builds.is_empty() {
+        return Ok(());
+    }
+    let path = format!("{}/build-hosts", super::path(&bundle.name));
+    let hosts = match api.post(&path, &translation.placements_of_builds()).await {
+        // dockerd would build everything before the deploy is refused.
+        Err(error) if crate::api::lacks_route(&error) => api.get::<Value>("/skep/stacks").await.map(|_| Vec::new())?,
+        answer => crate::api::decode(&answer?)?,
+    };
+    let work = translation.builds_by_host(hosts);
+    let is_mixed = work.iter().any(|(host, _)| host.node.is_some());
+    for (host, builds) in work {
+        if is_mixed && form != Form::Quiet && !host.hostname.is_empty() {
+            to_stderr(&[Line::text(&format!("Building for {} on {}.", host.architecture, host.hostname))]);
+        }
+        for (service, id) in build_on(api, host.node.as_deref(), &builds, pull, form).await? {
+            bundle.add_image(&service, &id);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the ids of the images by service. The first failure cancels the other builds.
+async fn build_on(
+    api: &Api,
+    node: Option<&str>,
     builds: &[Build],
     pull: bool,
     form: Form,
@@ -128,8 +156,9 @@ pub(super) async fn build_all(
             let job = &mut jobs[index];
             (job.row.tone, job.row.text) = (Tone::Busy, "sending the context".to_owned());
             let (api, builds, sender) = (api.clone(), job.builds.clone(), sender.clone());
+            let node = node.map(str::to_owned);
             running.push(AbortOnDropHandle::new(tokio::spawn(async move {
-                let result = run(&api, &builds, pull, index, &sender).await;
+                let result = run(&api, node.as_deref(), &builds, pull, index, &sender).await;
                 let _ = sender.send((index, News::Ended(result))).await;
             })));
         }
@@ -172,6 +201,7 @@ pub(super) async fn build_all(
 /// Runs one build, and gives its result the names of all `builds`.
 async fn run(
     api: &Api,
+    node: Option<&str>,
     builds: &[Build],
     pull: bool,
     index: usize,
@@ -184,24 +214,30 @@ async fn run(
     let upload = upload.map_err(anyhow::Error::msg)?;
     let parameters = upload.query(build, &Vec::from_iter(builds.iter().map(|build| build.image.clone())), pull);
     let parameters = query(&Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str()))));
-    let head = api.head("POST", &format!("/build{parameters}")).header("content-type", "application/x-tar");
-    let head = head.header(LOGINS, logins::named_in(&names_of_images(&upload, build)));
-    let head = head.header("x-skep-build-secrets", build.secrets_header());
-    let (sender, mut chunks) = mpsc::channel(4);
-    let packer = tokio::task::spawn_blocking(move || {
-        let packed = context::pack(&upload.parts, &mut BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone())));
-        // An archive without some of its files must not look complete.
-        packed.inspect_err(|_| drop(sender.blocking_send(Err(io::ErrorKind::Interrupted.into()))))
-    });
-    let body = StreamBody::new(futures_util::stream::poll_fn(move |context| chunks.poll_recv(context)));
-    let mut lines = match api.lines_of(head.body(body.boxed_unsync())?).await {
-        Ok(lines) => lines,
-        Err(error) if crate::api::refusal(&error).is_some() => return Err(error),
-        Err(error) => {
-            let own = packer.await?.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
-            return Err(own.map_or(error, Into::into));
-        }
+    let logins = logins::named_in(&names_of_images(&upload, build));
+    let head = |more: &str| {
+        let head = api.head("POST", &format!("{}/build{parameters}{more}", crate::tunnel::on(node)));
+        head.header("content-type", "application/x-tar")
+            .header(LOGINS, &logins)
+            .header("x-skep-build-secrets", build.secrets_header())
     };
+    let mut response = None;
+    if api.is_remote() {
+        let (parts, news) = (upload.parts.clone(), news.clone());
+        let progress = move |text| _ = news.try_send((index, News::Line(text)));
+        if let Some(listing) = contents::store(api, node, &build.image, move || context::list(&parts), progress).await?
+        {
+            let head = head(&format!("&store={}&listing={listing}", crate::escaped(&build.image)));
+            let answer = api.0.send(head.body(skep_client::empty())?).await.map_err(anyhow::Error::from);
+            if !answer.as_ref().is_err_and(contents::were_lost) {
+                response = Some(answer?);
+            }
+        }
+    }
+    let mut lines = crate::api::lines_of(match response {
+        Some(response) => response,
+        None => contents::send(api, head(""), move |output| context::pack(&upload.parts, output)).await?,
+    });
     let mut output = Output::default();
     while let Some(line) = lines.next_line().await.context("the connection to the daemon was lost")? {
         for text in output.learn(&serde_json::from_str(&line)?) {
@@ -215,7 +251,9 @@ async fn run(
     let mut warnings = Vec::new();
     // No task depends on these names, and an operator may not give them.
     for tag in builds.iter().flat_map(|build| &build.tags) {
-        if let Err(error) = add_tag(api, &builds[0].image, tag).await {
+        if node.is_some() {
+            warnings.push(format!("only an image that the manager builds gets the name {tag}"));
+        } else if let Err(error) = add_tag(api, &builds[0].image, tag).await {
             warnings.push(format!("the image of {} did not get the name {tag}: {error:#}", builds[0].service));
         }
     }
@@ -237,21 +275,6 @@ fn names_of_images(upload: &Upload, build: &Build) -> String {
         }
     }
     text
-}
-
-/// Passes the archive to the request's body.
-struct Pipe(mpsc::Sender<io::Result<Frame<Bytes>>>);
-
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let frame = Frame::data(Bytes::copy_from_slice(bytes));
-        self.0.blocking_send(Ok(frame)).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// The messages of a build, of which one can have several lines or a part of one.

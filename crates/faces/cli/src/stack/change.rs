@@ -32,6 +32,8 @@ pub(super) struct Change {
     /// Header with the logins of registries.
     pub(super) logins: String,
     pub(super) body: Bytes,
+    /// The same without the files that the daemon has stored.
+    pub(super) short_body: Option<Bytes>,
     /// Absolute paths of the project's data, which is not in the body.
     pub(super) local_data: Vec<String>,
     pub(super) replaces_data: bool,
@@ -52,6 +54,12 @@ impl Change {
         let mut parameters = Vec::from_iter(self.parameters.iter().map(|(name, value)| (*name, value.as_str())));
         parameters.push(("basis", basis));
         let path = format!("{}/{route}{}", path(&self.stack), query(&parameters));
+        if let Some(body) = &self.short_body {
+            let answer = api.call_with_logins("POST", &path, &self.logins, body.clone()).await;
+            if !answer.as_ref().is_err_and(super::contents::were_lost) {
+                return answer;
+            }
+        }
         api.call_with_logins("POST", &path, &self.logins, self.body.clone()).await
     }
 
@@ -153,12 +161,13 @@ impl Change {
         for part in &parts {
             let asked = skep_compose::path::join(&root, part);
             let is_offered = self.local_data.iter().any(|data| skep_compose::path::inside(data, &asked).is_some());
-            let is_plain = !root.split('/').chain(part.split('/')).any(|name| name == "..");
+            let is_plain = !root.split(['/', '\\']).chain(part.split(['/', '\\'])).any(|name| name == "..");
             anyhow::ensure!(is_offered && is_plain, "the daemon asks for {asked}, which is not the project's data");
         }
         anyhow::ensure!(!parts.is_empty(), "the daemon asks for an import into {volume} that names no files");
         let labels = [(STACK_LABEL.to_owned(), self.stack.clone())].into();
-        let import = Import { volume, node, labels, root: root.into(), parts, is_quiet: flags.quiet };
+        let import =
+            Import { volume, node, labels, root: crate::system::to_native(&root), parts, is_quiet: flags.quiet };
         into_new_volume(api, &import).await.context("nothing was deployed")
     }
 
@@ -204,7 +213,7 @@ pub(super) fn explain_old_daemon(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
         Some(skep_client::Error::UnknownRequest(host)) => anyhow::anyhow!(
             "the daemon at {host} has no stacks: it is dockerd or an older skep. Upgrade it, or choose another with \
-             --host or --context"
+             --host, --context, `skep setup` or `skep login`"
         ),
         _ => error,
     }

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use skep_build::pattern::{Excludes, ignore_patterns};
@@ -10,16 +9,17 @@ use skep_build::text::decode;
 use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
+use super::contents::{Content, Contents, naming};
+use crate::system;
+
 /// Size limit of a Dockerfile or an ignore file, as the daemon has it.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-fn naming(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
-}
-
 /// Returns the content of the first of these files that exists.
 pub(super) fn first_text(paths: &[String]) -> io::Result<Option<Vec<u8>>> {
-    let Some(path) = paths.iter().map(Path::new).find(|path| path.exists()) else { return Ok(None) };
+    let Some(path) = &paths.iter().map(|path| system::to_native(path)).find(|path| path.exists()) else {
+        return Ok(None);
+    };
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_TEXT_BYTES + 1).read_to_end(&mut bytes));
     match read.map_err(|error| naming(path, &error))? as u64 {
@@ -30,6 +30,26 @@ pub(super) fn first_text(paths: &[String]) -> io::Result<Option<Vec<u8>>> {
 
 /// Writes each part as a top-level folder with its name. Blocks.
 pub(super) fn pack(parts: &[(String, UploadPart)], output: &mut dyn Write) -> io::Result<()> {
+    write(parts, output, &mut |archive, mut header, name, content| {
+        header.set_size(content.size());
+        content.read(|bytes| archive.append_data(&mut header, name, bytes))
+    })
+}
+
+/// Returns the same archive with each file's digest in place of its content, and those contents. Blocks.
+pub(super) fn list(parts: &[(String, UploadPart)]) -> io::Result<(Vec<u8>, Contents)> {
+    let (mut listing, mut contents) = (Vec::new(), Contents::default());
+    write(parts, &mut listing, &mut |archive, mut header, name, content| {
+        let digest = contents.add(content)?;
+        header.set_size(digest.len() as u64);
+        archive.append_data(&mut header, name, &digest[..])
+    })?;
+    Ok((listing, contents))
+}
+
+type AddFile<'a> = dyn FnMut(&mut Builder<&mut dyn Write>, Header, &Path, Content) -> io::Result<()> + 'a;
+
+fn write(parts: &[(String, UploadPart)], output: &mut dyn Write, add_file: &mut AddFile<'_>) -> io::Result<()> {
     let mut archive = Builder::new(output);
     for (folder, part) in parts {
         archive.append_data(&mut header(EntryType::Directory, 0o755, 0), folder, io::empty())?;
@@ -40,7 +60,8 @@ pub(super) fn pack(parts: &[(String, UploadPart)], output: &mut dyn Write) -> io
                 let excludes = Excludes::new(&ignored);
                 Walk {
                     archive: &mut archive,
-                    root: Path::new(path),
+                    add_file,
+                    root: &system::to_native(path),
                     folder,
                     excludes,
                     exceptions,
@@ -49,8 +70,12 @@ pub(super) fn pack(parts: &[(String, UploadPart)], output: &mut dyn Write) -> io
                 .add_children(Path::new(""))?;
             }
             UploadPart::File { name, content } => {
-                let mut header = header(EntryType::Regular, 0o644, content.len() as u64);
-                archive.append_data(&mut header, Path::new(folder).join(name), content.as_slice())?;
+                add_file(
+                    &mut archive,
+                    header(EntryType::Regular, 0o644, 0),
+                    &Path::new(folder).join(name),
+                    Content::Bytes(content.clone()),
+                )?;
             }
         }
     }
@@ -70,6 +95,7 @@ fn header(kind: EntryType, mode: u32, size: u64) -> Header {
 
 struct Walk<'a, 'b> {
     archive: &'a mut Builder<&'b mut dyn Write>,
+    add_file: &'a mut AddFile<'a>,
     root: &'a Path,
     folder: &'a str,
     excludes: Excludes,
@@ -89,7 +115,7 @@ impl Walk<'_, '_> {
     }
 
     fn add(&mut self, relative: &Path) -> io::Result<()> {
-        let text = relative.to_string_lossy();
+        let text = system::to_slashes(&relative.to_string_lossy());
         let is_excluded = self.excludes.covers(&text);
         if is_excluded && !self.exceptions.iter().any(|pattern| may_match_below(pattern, &text)) {
             return Ok(());
@@ -98,8 +124,8 @@ impl Walk<'_, '_> {
         let failed = |error: io::Error| naming(&path, &error);
         let metadata = fs::symlink_metadata(&path).map_err(failed)?;
         let name = Path::new(self.folder).join(relative);
-        let mut header = header(EntryType::Regular, metadata.mode(), 0);
-        header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
+        let mut header = header(EntryType::Regular, system::mode(&metadata), 0);
+        header.set_mtime(metadata.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs());
         if metadata.is_dir() {
             header.set_entry_type(EntryType::Directory);
             self.pending.push((name, header));
@@ -114,12 +140,7 @@ impl Walk<'_, '_> {
             self.archive.append_link(&mut header, name, fs::read_link(&path).map_err(failed)?)?;
         } else if !is_excluded && metadata.is_file() {
             self.add_pending()?;
-            header.set_size(metadata.len());
-            let mut content = File::open(&path).map_err(failed)?.take(metadata.len());
-            self.archive.append_data(&mut header, name, &mut content)?;
-            if content.limit() > 0 {
-                return Err(failed(io::Error::other("it shrank while it was read")));
-            }
+            (self.add_file)(self.archive, header, &name, Content::File { path, size: metadata.len() })?;
         }
         Ok(())
     }

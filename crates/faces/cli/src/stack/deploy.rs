@@ -66,7 +66,7 @@ pub struct DeployFlags {
     #[command(flatten)]
     follow: FollowFlags,
     #[command(flatten)]
-    wait: WaitFlags,
+    pub(super) wait: WaitFlags,
 }
 
 #[derive(Args)]
@@ -153,6 +153,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             },
             body: serde_json::to_vec(&request)?.into(),
             local_data: Vec::new(),
+            short_body: None,
         });
     }
     let mut request =
@@ -174,7 +175,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         to_stderr(&Vec::from_iter(remarks.iter().map(|remark| Line::text(remark))));
     }
     if builds {
-        bundle.images.extend(build::build_all(api, &translation.builds, input.pull, form).await?);
+        build::build_all(api, &translation, &mut bundle, input.pull, form).await?;
     }
     let services = translation.wish.services.values();
     let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
@@ -185,6 +186,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         parameters,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },
         body: serde_json::to_vec(&bundle)?.into(),
+        short_body: super::contents::shorten(api, bundle, &translation.shipped).await?,
         stack: translation.wish.name.clone(),
         local_data: translation.withheld.clone(),
     })

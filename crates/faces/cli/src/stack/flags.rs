@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum, ValueHint};
 use skep_compose::Options;
 use skep_model::time::parse_go_duration;
 
+use crate::system::to_slashes;
 use crate::{complete, disk};
 
 const PROJECT: &str = "Project";
@@ -38,11 +39,11 @@ impl ProjectFlags {
     pub(super) fn options(&self) -> anyhow::Result<Options> {
         Ok(Options {
             working_directory: disk::working_directory()?,
-            files: self.files.clone(),
+            files: self.files.iter().map(|path| to_slashes(path)).collect(),
             name: self.name.clone(),
             profiles: self.profiles.clone(),
-            env_files: self.env_files.clone(),
-            project_directory: self.project_directory.clone(),
+            env_files: self.env_files.iter().map(|path| to_slashes(path)).collect(),
+            project_directory: self.project_directory.as_deref().map(to_slashes),
         })
     }
 }

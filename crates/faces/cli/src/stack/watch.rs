@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use skep_model::overview::{DeployEnd, DeployProgress, StackDetail, Tone};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -15,6 +14,7 @@ use super::seen::Seen;
 use super::{path, words};
 use crate::api::{Api, PATIENCE, is_temporary};
 use crate::output::{Line, to_stderr, to_stdout};
+use crate::system;
 
 /// Exit code of a deploy whose end this program has not seen.
 pub(super) const UNKNOWN: u8 = 5;
@@ -32,13 +32,13 @@ enum News {
 pub(crate) struct Watcher<'a> {
     api: &'a Api,
     flags: WaitFlags,
-    pub(super) interrupts: Signal,
+    pub(super) interrupts: system::Interrupts,
     was_interrupted: bool,
 }
 
 impl<'a> Watcher<'a> {
     pub(crate) fn new(api: &'a Api, flags: WaitFlags) -> anyhow::Result<Self> {
-        Ok(Self { api, flags, interrupts: signal(SignalKind::interrupt())?, was_interrupted: false })
+        Ok(Self { api, flags, interrupts: system::interrupts()?, was_interrupted: false })
     }
 
     pub(crate) fn was_interrupted(&self) -> bool {

@@ -17,7 +17,6 @@ use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::style::PrintStyledContent;
 use crossterm::{cursor, execute, queue, terminal};
 use futures_util::FutureExt;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -25,6 +24,7 @@ use self::row::Target;
 use self::state::{Effect, News, State};
 use crate::api::Api;
 use crate::context::Daemon;
+use crate::system;
 
 /// Longest delay of news. Keys take effect at once.
 const FRAME: Duration = Duration::from_millis(50);
@@ -72,7 +72,7 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
     api.0.ssh_options.extend(["BatchMode=yes".into(), "LogLevel=QUIET".into()]);
     let focus = watch::Sender::new(String::new());
     tokio::spawn(requests::watch(api.clone(), first, focus.subscribe(), sender.clone()));
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut terminate = system::terminations()?;
     let mut state = State::new(api.0.host.clone());
     let mut terminal = Terminal::enter()?;
     let mut has_changed = true;
@@ -96,6 +96,7 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
         if effect.is_none() && event::poll(FRAME)? {
             has_changed = true;
             match event::read()? {
+                Event::Key(key) if key.is_release() => {}
                 Event::Key(key) if !key.modifiers.contains(KeyModifiers::CONTROL) => effect = state.press(key.code),
                 Event::Key(key) if key.code == KeyCode::Char('c') => break,
                 _ => terminal.0.clear(),

@@ -1,9 +1,7 @@
 //! `skep volume export`: writes a volume's files to a tar or a folder of this machine.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self};
 use std::io::{self, BufWriter, IsTerminal, Read, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -16,12 +14,12 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use skep_api::volume_transfer::SIZE_HEADER;
 use skep_os::blocking;
-use skep_tarball::folder::{self, check_whole, keeps_owners, unpack};
 use tokio::sync::mpsc;
 
 use super::meter::Meter;
 use crate::api::{Api, escaped, query};
-use crate::complete;
+use crate::system::folder::{self, check_whole, keeps_owners, unpack};
+use crate::{complete, system};
 
 const DRAFT_PREFIX: &str = ".skep-export-";
 const BUFFER_BYTES: usize = 256 << 10;
@@ -133,7 +131,7 @@ impl Form {
         drafts.prefix(DRAFT_PREFIX);
         match self {
             // `Stdout` would look for the ends of lines.
-            Self::Stream => return copy_whole(tar, &mut File::from(io::stdout().as_fd().try_clone_to_owned()?)),
+            Self::Stream => return copy_whole(tar, &mut system::unbuffered(io::stdout())?),
             Self::Tar | Self::Gzip => {
                 let mut draft = drafts.tempfile_in(parent(path))?;
                 if self == Self::Gzip {
@@ -150,9 +148,12 @@ impl Form {
                     .context(format!("cannot create {path:?}"))?;
             }
             Self::Folder => {
-                let draft = drafts.permissions(Permissions::from_mode(0o700)).tempdir_in(parent(path))?;
+                #[cfg(unix)]
+                drafts.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+                let draft = drafts.tempdir_in(parent(path))?;
                 let files = draft.path().join("files");
                 unpack(tar, &files)?;
+                #[cfg(target_os = "linux")]
                 skep_os::sync::file_system(draft.path())?;
                 fs::rename(files, path).with_context(|| format!("cannot create {path:?}"))?;
             }

@@ -16,12 +16,12 @@ use skep_api::volume_transfer::TransferTarget;
 use skep_model::Labels;
 use skep_model::seed::SINGLE_FILE;
 use skep_os::blocking;
-use skep_tarball::folder::{self, Survey, Tree};
 use tokio::sync::mpsc;
 
 use super::copy::TargetFlags;
 use super::meter::Meter;
 use crate::api::{Api, decode, escaped};
+use crate::system::folder::{self, Survey, Tree};
 use crate::{complete, consent};
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -14,7 +14,6 @@ use tokio::sync::Semaphore;
 
 use crate::error::{ApiError, Result};
 
-const MIN_LETTERS: usize = 10;
 /// A client may fail this often at once, and then once in each [`PENALTY`]. A success counts a tenth.
 const BURST: u32 = 10;
 const PENALTY: Duration = Duration::from_secs(10);
@@ -32,9 +31,7 @@ async fn compute<T: Send + 'static>(work: impl FnOnce(Argon2<'_>) -> T + Send + 
 }
 
 pub(crate) async fn hash(password: String) -> Result<String> {
-    if password.chars().count() < MIN_LETTERS {
-        return Err(ApiError::invalid(format!("a password needs at least {MIN_LETTERS} characters")));
-    }
+    skep_model::access::check_password(&password).map_err(|error| ApiError::invalid(error.to_string()))?;
     let hash = compute(move |argon| argon.hash_password(password.as_bytes()).map(|hash| hash.to_string())).await;
     hash.map_err(|error| ApiError::internal(format!("cannot hash the password: {error}")))
 }

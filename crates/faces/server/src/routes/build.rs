@@ -21,7 +21,7 @@ use crate::stream::lines::{line, streamed};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        post("/build", Need::AnyStack, build).upload(),
+        post("/build", Need::AnyStack, build).upload().forward(Forward::ToNamedNode),
         post("/build/cancel", Need::AnyStack, cancel),
         post("/build/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
         post("/grpc", Need::AnyStack, grpc),

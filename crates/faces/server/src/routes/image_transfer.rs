@@ -105,7 +105,7 @@ fn channel() -> (ProgressSender, mpsc::Receiver<Progress>) {
     (ProgressSender::new(sender), lines)
 }
 
-pub(super) fn body_stream(body: Body) -> ByteStream {
+pub(crate) fn body_stream(body: Body) -> ByteStream {
     Box::pin(body.into_data_stream().map_err(io::Error::other))
 }
 

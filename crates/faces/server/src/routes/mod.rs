@@ -12,6 +12,7 @@ pub(crate) mod backup_target;
 pub(crate) mod blob_values;
 pub(crate) mod build;
 pub(crate) mod containers;
+pub(crate) mod contents;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod exec;

@@ -2,12 +2,11 @@
 
 use serde_json::Value;
 use skep_model::STACK_LABEL;
+use skep_provision::takeover::ANONYMOUS_NAME_BYTES;
 
 use super::source::{Object, volumes_of};
 
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
-/// Length of the random name of an anonymous volume.
-const ANONYMOUS_NAME_BYTES: usize = 64;
 
 /// The traces that a swarm has left in dockerd's data root.
 pub(super) struct Traces<'a> {

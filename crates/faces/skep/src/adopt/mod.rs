@@ -32,6 +32,8 @@ struct Adoption<'a> {
     flags: &'a AdoptFlags,
     source: Source,
     api: BlockingClient,
+    /// False in a dry run while dockerd serves. skep then counts as empty.
+    is_skep: bool,
     /// Directory in skep's data root for files on their way.
     scratch: PathBuf,
     /// The objects and lists that have failed, such as "volume data".
@@ -58,15 +60,7 @@ const WOULD_BE_COPIED: &str = "would be copied";
 
 pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
     ensure!(flags.host.starts_with("unix://"), "skep adopt copies files, so --host must be a socket of this host");
-    let source = Source::open(&flags.from, flags.containerd_root.as_deref(), flags.dry_run)?;
-    let mut api = BlockingClient::new(&flags.host, Duration::from_secs(120))?;
-    ensure!(
-        api.call("GET", "/version", None)?["Platform"]["Name"] == "skep",
-        "the daemon at {} is not skep",
-        flags.host
-    );
-    let scratch = Path::new(text(&api.call("GET", "/info", None)?["DockerRootDir"])).join("adopt");
-    let mut adoption = Adoption { flags, source, api, scratch, failed: Vec::new() };
+    let mut adoption = Adoption::open(flags)?;
     adoption.all()?;
     if !flags.dry_run {
         let _ = std::fs::remove_dir_all(&adoption.scratch);
@@ -79,7 +73,47 @@ pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-impl Adoption<'_> {
+/// Fails while dockerd or one of its containers runs.
+pub(crate) fn require_stopped(root: &Path) -> anyhow::Result<()> {
+    Source::open(root, None, false).map(drop)
+}
+
+/// For a takeover: creates the local networks that skep lacks.
+pub(crate) fn networks(root: &Path, host: &str) -> anyhow::Result<()> {
+    let flags = AdoptFlags { from: root.to_owned(), host: host.to_owned(), ..AdoptFlags::default() };
+    let mut adoption = Adoption::open(&flags)?;
+    for network in adoption.source.networks()? {
+        adoption.create_unless_equal(&NETWORK, &network).with_context(|| format!("network {}", network.name))?;
+    }
+    Ok(())
+}
+
+/// For a takeover: creates those of these containers that skep lacks. Returns a sentence for each failure.
+pub(crate) fn containers(root: &Path, host: &str, names: &[String]) -> anyhow::Result<Vec<String>> {
+    let flags = AdoptFlags { from: root.to_owned(), host: host.to_owned(), ..AdoptFlags::default() };
+    let mut adoption = Adoption::open(&flags)?;
+    let all = Vec::from_iter(adoption.source.containers().into_iter().flatten());
+    let mut failures = Vec::new();
+    for saved in all.iter().filter(|saved| names.iter().any(|name| name == name_of(saved))) {
+        if adoption.find(&CONTAINER, name_of(saved))?.is_none()
+            && let Err(error) = adoption.container(saved, &all)
+        {
+            failures.push(format!("container {}: {error:#}", name_of(saved)));
+        }
+    }
+    Ok(failures)
+}
+
+impl<'a> Adoption<'a> {
+    fn open(flags: &'a AdoptFlags) -> anyhow::Result<Self> {
+        let source = Source::open(&flags.from, flags.containerd_root.as_deref(), flags.dry_run)?;
+        let mut api = BlockingClient::new(&flags.host, Duration::from_secs(120))?;
+        let is_skep = api.call("GET", "/version", None)?["Platform"]["Name"] == "skep";
+        ensure!(is_skep || flags.dry_run, "the daemon at {} is not skep", flags.host);
+        let scratch = Path::new(text(&api.call("GET", "/info", None)?["DockerRootDir"])).join("adopt");
+        Ok(Self { flags, source, api, is_skep, scratch, failed: Vec::new() })
+    }
+
     fn all(&mut self) -> anyhow::Result<()> {
         let images = self.list_images();
         let volumes = self.or_report("volumes", self.source.volumes()).unwrap_or_default();
@@ -160,6 +194,9 @@ impl Adoption<'_> {
     }
 
     fn inspect(&mut self, path: &str) -> anyhow::Result<Option<Value>> {
+        if !self.is_skep {
+            return Ok(None);
+        }
         match self.api.answer("GET", path, None)? {
             (status, found) if status.is_success() => Ok(Some(found)),
             (hyper::StatusCode::NOT_FOUND, _) => Ok(None),

@@ -55,9 +55,7 @@ fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
+pub(super) use skep_provision::json::text;
 
 /// Name of a container, from its saved state or its inspection.
 pub(super) fn name_of(saved: &Value) -> &str {

@@ -146,6 +146,7 @@ fn try_overlay(place: &Path) -> std::io::Result<()> {
             path("upper").display(),
             path("work").display()
         );
+        let options = if skep_os::machine::is_in_user_namespace() { options + ",userxattr" } else { options };
         mount(Some("overlay"), &path("merged"), Some("overlay"), MsFlags::empty(), Some(options.as_str()))?;
         let removed = fs::remove_file(path("merged").join("file")).and_then(|()| fs::read_dir(path("merged")));
         let left = removed.map(Iterator::count);

@@ -4,7 +4,7 @@
 //!
 //! `skep deploy` needs BuildKit's features without a session. With `parts=1`, each top-level folder of the tar is a
 //! directory of the client: `context`, the one that `dockerfilekey` names, and those that `contexts` names as
-//! `local:FOLDER`. Secrets come in a header.
+//! `local:FOLDER`. Secrets come in a header. With `store` and `listing`, the files are in a store of `contents`.
 
 mod lines;
 mod query;
@@ -92,6 +92,9 @@ impl Builds {
         outputs.check()?;
         outputs.authorize(host.tenant.as_ref())?;
         let definition = match query.text("remote") {
+            _ if !query.text("listing").is_empty() => {
+                job.read_stored(query.text("store"), query.text("listing")).boxed().await
+            }
             _ if query.flag(PARTS) => job.read_parts(request.context).boxed().await,
             UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await,
             "" => job.read_upload(request.context).boxed().await,

@@ -18,6 +18,7 @@ use tokio::sync::OnceCell;
 
 use super::{Content, Job};
 use crate::cache::{self};
+use crate::contents::Contents;
 use crate::error::{Result, invalid};
 use crate::files::{Disk, Files, is_archive, unpack};
 use crate::progress::Task;
@@ -137,6 +138,16 @@ impl Job {
         }
         // The job keeps the workspace of the parts under a source that no Dockerfile can name.
         let _ = self.cell(&Source::Archive(String::new())).set(Content::Files(whole));
+        self.read_definition().await
+    }
+
+    /// Like [`Self::read_parts`], for files that the client has sent to the store `name`.
+    pub(crate) async fn read_stored(self: &Arc<Self>, name: &str, listing: &str) -> Result<super::Definition> {
+        let (name, listing) = (name.to_owned(), listing.to_owned());
+        let parts = self.blocking(move |job| Listing::parts(&Arc::new(Contents::open(&job.host, &name)?), &listing));
+        for (name, part) in parts.await? {
+            let _ = self.cell(&Source::Local(name)).set(Content::Files(Arc::new(part)));
+        }
         self.read_definition().await
     }
 

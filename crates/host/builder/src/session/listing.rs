@@ -1,19 +1,24 @@
 //! The copy of a client's directory on this host. Names and attributes are kept in memory, and contents in files named
 //! by their digests, so no name from a client ever becomes a path on this host.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io;
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use skep_build::tree::{Entry, Kind, Tree};
+use skep_model::Timestamp;
 
 use super::stat;
+use crate::contents::{Contents, DIGEST_BYTES};
 use crate::error::{Result, invalid};
 use crate::files::Files;
 use crate::wire::proto::Stat;
 
 const MAX_ENTRIES: usize = 2_000_000;
+const MAX_LISTING_BYTES: u64 = 2 << 30;
 
 pub(crate) struct Listing {
     /// Entries by path, each with the names of its children. A file's inode number is the position in the transfer of
@@ -56,6 +61,40 @@ impl Listing {
         }
         self.entries.insert(path, (entry, BTreeSet::new()));
         Ok(has_content.then_some(position as u32))
+    }
+
+    /// Reads a stored tar in which each file has its digest in place of its content. Returns its top-level folders.
+    pub(crate) fn parts(contents: &Arc<Contents>, digest: &str) -> Result<BTreeMap<String, Self>> {
+        let mut parts = BTreeMap::new();
+        let mut archive = tar::Archive::new(io::BufReader::new(contents.file(digest)?.take(MAX_LISTING_BYTES)));
+        for member in archive.entries()? {
+            let mut member = member?;
+            let path = stat::path(&member.path_bytes());
+            let mut names = path.iter();
+            let top = names.next().unwrap_or_default().to_string_lossy().into_owned();
+            let part = parts.entry(top).or_insert_with(|| Self::new(contents.folder(), Box::new(contents.clone())));
+            if names.as_path().as_os_str().is_empty() {
+                continue;
+            }
+            let header = member.header();
+            let kind = match header.entry_type() {
+                tar::EntryType::Directory => Kind::Directory,
+                tar::EntryType::Symlink => Kind::Symlink(stat::path(&member.link_name_bytes().unwrap_or_default())),
+                tar::EntryType::Regular => Kind::File,
+                _ => return Err(invalid(format!("{path:?} is no file, folder or symbolic link"))),
+            };
+            let modified = Timestamp::from_secs(u32::try_from(header.mtime()?).unwrap_or(u32::MAX).into());
+            let entry = Entry { kind, mode: header.mode()? & 0o7777, modified, ..Entry::default() };
+            if let Some(position) = part.add(&stat::from_entry(names.as_path(), &entry, 0, None))? {
+                let mut content = [0; DIGEST_BYTES];
+                member.read_exact(&mut content)?;
+                part.contents.insert(position.into(), hex::encode(content));
+            }
+        }
+        contents.keep(
+            &parts.values().flat_map(|part| part.contents.values()).map(String::as_str).chain([digest]).collect(),
+        )?;
+        Ok(parts)
     }
 
     fn inode(&self, file: &Path) -> Option<u64> {

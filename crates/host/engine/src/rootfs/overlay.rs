@@ -130,7 +130,14 @@ impl Overlay {
 /// `index=off` lets a root be mounted again while something still holds the old mount. The other two keep files and
 /// directories in the upper directory complete, on which `docker commit` relies.
 fn options(layers: &[String], upper: &str, work: &str, incomplete: bool) -> String {
-    let complete = if incomplete { "redirect_dir=on,metacopy=on" } else { "redirect_dir=off,metacopy=off" };
+    let complete = if skep_os::machine::is_in_user_namespace() {
+        // It implies that the two are off.
+        "userxattr"
+    } else if incomplete {
+        "redirect_dir=on,metacopy=on"
+    } else {
+        "redirect_dir=off,metacopy=off"
+    };
     format!("lowerdir={},upperdir={upper},workdir={work},index=off,{complete}", layers.join(":"))
 }
 

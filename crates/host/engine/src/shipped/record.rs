@@ -11,7 +11,10 @@ use skep_model::shipped::{MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
 
 use super::folder::{Folder, Found};
 
-const ATTRIBUTE: &str = "trusted.skep.seed";
+fn attribute_name() -> &'static str {
+    if skep_os::machine::is_in_user_namespace() { "user.skep.seed" } else { "trusted.skep.seed" }
+}
+
 /// ext4 has one block for all attributes of a folder, and a volume may move there from any file system.
 const MAX_ATTRIBUTE_BYTES: usize = 2048;
 const MAX_FILE_BYTES: usize = MAX_TREE_ENTRIES * (MAX_PATH_BYTES + 32);
@@ -38,7 +41,7 @@ fn read(file: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 /// Returns `None` if the volume was never seeded, or a task has damaged the record.
 pub(super) fn load(volume: &Folder) -> io::Result<Option<Record>> {
     let mut attribute = [0; MAX_ATTRIBUTE_BYTES];
-    if let Ok(length) = rustix::fs::fgetxattr(&volume.0, ATTRIBUTE, &mut attribute[..]) {
+    if let Ok(length) = rustix::fs::fgetxattr(&volume.0, attribute_name(), &mut attribute[..]) {
         return Ok(parse(&attribute[..length]));
     }
     match volume.find(RECORD_FILE)? {
@@ -69,14 +72,14 @@ pub(super) fn store(volume: &Folder, record: &Record) -> io::Result<()> {
     });
     let text = String::from_iter(entries);
     let is_attribute = text.len() <= MAX_ATTRIBUTE_BYTES
-        && rustix::fs::fsetxattr(&volume.0, ATTRIBUTE, text.as_bytes(), XattrFlags::empty()).is_ok();
+        && rustix::fs::fsetxattr(&volume.0, attribute_name(), text.as_bytes(), XattrFlags::empty()).is_ok();
     // An empty seed leaves the volume empty, as programs such as `initdb` need it.
     if is_attribute || record.is_empty() {
         volume.remove(RECORD_FILE)?;
     } else {
         volume.put_file(RECORD_FILE, text.as_bytes(), volume.owner()?, 0o600)?;
         // It fails if there is no such attribute.
-        let _ = rustix::fs::fremovexattr(&volume.0, ATTRIBUTE);
+        let _ = rustix::fs::fremovexattr(&volume.0, attribute_name());
     }
     volume.0.sync_all()
 }

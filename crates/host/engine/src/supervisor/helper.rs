@@ -162,6 +162,10 @@ fn limit_devices(launch: &Launch, init: Option<i32>) -> std::io::Result<()> {
         oci_spec::runtime::Spec::load(Path::new(&launch.bundle).join("config.json")).map_err(std::io::Error::other)?;
     let resources = spec.linux().as_ref().and_then(|linux| linux.resources().as_ref());
     let rules = resources.and_then(|resources| resources.devices().as_deref()).unwrap_or_default();
+    // The kernel refuses the program there, and also lets nobody make a device.
+    if skep_os::machine::is_in_user_namespace() {
+        return Ok(());
+    }
     let Some(program) = crate::spec::device_program::assemble(rules) else { return Ok(()) };
     let group = Path::new(&launch.device_cgroup);
     // A program on a group without the container would protect nothing.

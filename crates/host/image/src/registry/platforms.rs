@@ -51,7 +51,7 @@ const ARCHITECTURES: [&str; 24] = [
 
 /// Returns this host's platform, with Go's names.
 pub(crate) fn host_platform() -> Platform {
-    let (architecture, variant) = match std::env::consts::ARCH {
+    let (architecture, variant) = match skep_os::machine::architecture() {
         "x86_64" => ("amd64", ""),
         "aarch64" => ("arm64", "v8"),
         "arm" => ("arm", "v7"),

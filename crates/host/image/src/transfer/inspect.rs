@@ -88,30 +88,36 @@ impl ImageStore {
     #[boxed]
     pub async fn look_up(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<LookedUp> {
         if self.is_builtin(reference) {
-            return Ok(LookedUp { digest: None, volumes: Vec::new() });
+            return Ok(LookedUp::default());
         }
         let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
         let (session, top) = self.find_manifest(reference, auth.as_ref(), by).await?;
         let digest = Some(top.digest.to_string());
-        if let Ok(image) = self.image(top.digest.as_str()) {
-            return Ok(LookedUp { digest, volumes: image.file.volumes() });
-        }
-        let first = match Document::parse(&top.bytes)? {
-            Document::Index(index) => index.manifests.into_iter().find_map(|entry| entry.platform),
-            Document::Manifest(_) => None,
+        let platforms = match Document::parse(&top.bytes)? {
+            Document::Index(index) => Vec::from_iter(index.manifests.into_iter().filter_map(|entry| entry.platform)),
+            Document::Manifest(_) => Vec::new(),
         };
+        let describe = |file: &crate::ImageFile| {
+            let of_linux = platforms.iter().filter(|platform| platform.os == "linux");
+            let architectures =
+                of_linux.map(|platform| &platform.architecture).chain([&file.architecture]).cloned().collect();
+            LookedUp { digest, volumes: file.volumes(), architectures }
+        };
+        if let Ok(image) = self.image(top.digest.as_str()) {
+            return Ok(describe(&image.file));
+        }
+        let first = platforms.first().cloned();
         let (manifest, _) = match (self.choose(&session, reference, &top, &newest_platform()).await, first) {
             (Err(ImageError::NotFound(_)), Some(first)) => self.choose(&session, reference, &top, &first).await?,
             (found, _) => found?,
         };
-        let volumes = parse_config(&session.small_blob(&manifest.config.digest).await?)?.volumes();
-        Ok(LookedUp { digest, volumes })
+        Ok(describe(&parse_config(&session.small_blob(&manifest.config.digest).await?)?))
     }
 
     /// Finds an image that this host has by that very name, and pins it to the digest that it was pulled by.
     pub fn look_up_here(&self, reference: &Reference) -> Option<LookedUp> {
         if self.is_builtin(reference) {
-            return Some(LookedUp { digest: None, volumes: Vec::new() });
+            return Some(LookedUp::default());
         }
         let state = self.state();
         let key = match &reference.digest {
@@ -121,7 +127,7 @@ impl ImageStore {
         let image = state.image(state.named(&key)?)?;
         let mut names = state.names_of(&image.id).filter(|name| name.name() == reference.name());
         let digest = key.digest.or_else(|| names.find_map(|name| name.digest.clone()));
-        Some(LookedUp { digest, volumes: image.file.volumes() })
+        Some(LookedUp { digest, volumes: image.file.volumes(), architectures: Vec::new() })
     }
 
     /// `POST /auth`: checks credentials with the registry that they name. Returns Docker's status text.

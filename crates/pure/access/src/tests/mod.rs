@@ -171,7 +171,7 @@ impl Swarm {
                     let found = if name.contains("lost") {
                         Err(crate::MissingImage::NotFound("not found".into()))
                     } else {
-                        Ok(FoundImage { digest, volumes })
+                        Ok(FoundImage { digest, volumes, architectures: Vec::new() })
                     };
                     facts.images.insert(query, found);
                     self.resolved.push(name);

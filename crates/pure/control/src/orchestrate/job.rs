@@ -27,7 +27,10 @@ impl ServiceReconciler<'_> {
     /// Ends the waiting tasks of a job that must start no more. Returns whether the service is one.
     pub(super) fn holds_back(&mut self, service: &Service) -> bool {
         let view = self.plan.view().clone();
-        if !is_barred_migration(&view, service) && !is_rolled_back_job(&view, service) {
+        if !is_barred_migration(&view, service)
+            && !is_rolled_back_job(&view, service)
+            && !service.was_completed_elsewhere()
+        {
             return false;
         }
         for task in view.tasks_of_service(&service.id) {

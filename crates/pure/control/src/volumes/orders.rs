@@ -116,7 +116,7 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
             from: home.clone(),
             epoch: moving.epoch,
             is_last: moving.is_finishing(),
-            images: images(view, name),
+            images: images(view, node, name),
         },
         (_, _) => {
             let up_to = last_outdated_epoch(view, node, &Record::of(volume));
@@ -127,7 +127,7 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
                     group: standby_group(view, standby).map(|volume| volume.name.to_owned()).collect(),
                     every: standby.every,
                     labels: spec.labels.clone(),
-                    images: images(view, name),
+                    images: images(view, node, name),
                     up_to,
                 },
                 None => Duty::Release { up_to },
@@ -174,19 +174,21 @@ pub(super) fn stop_within(view: &View, name: &str) -> Duration {
     tasks.map(Task::stop_grace_period).max().unwrap_or(DEFAULT_STOP_GRACE_PERIOD).saturating_add(STOP_MARGIN)
 }
 
-fn images(view: &View, name: &str) -> Vec<ImagePull> {
+fn images(view: &View, node: &NodeId, name: &str) -> Vec<ImagePull> {
+    let architecture = view.node(node).map_or("", |node| &node.description.architecture);
     let uses = Uses::of(view);
     let containers =
         uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| used.service.spec.task.containers());
-    let by_image: BTreeMap<_, _> = containers.map(|container| (&container.image, &container.pull_auth)).collect();
-    by_image.into_iter().map(|(image, auth)| ImagePull { image: image.clone(), auth: auth.clone() }).collect()
+    let by_image: BTreeMap<_, _> =
+        containers.map(|container| (container.image_for(architecture), &container.pull_auth)).collect();
+    by_image.into_iter().map(|(image, auth)| ImagePull { image: image.to_owned(), auth: auth.clone() }).collect()
 }
 
 /// Whether a node is the target of a move or has a standby, and one of the volume's services has this image.
 pub fn awaits_image(view: &View, node: &NodeId, image: &str) -> bool {
     let mut arriving =
         view.all::<Volume>().filter(|volume| nodes_with_a_copy_to_make(volume.status).any(|own| own == node));
-    arriving.any(|volume| images(view, volume.name).iter().any(|pull| pull.image == image))
+    arriving.any(|volume| images(view, node, volume.name).iter().any(|pull| pull.image == image))
 }
 
 /// The nodes whose orders depend on a resource, and that must hear of its change at once.

@@ -72,6 +72,7 @@ pub enum Built {
     /// The build has not run. A plan assumes that the image stays as it is; a deploy is refused.
     Pending,
     /// Id of the image, as `sha256:…`. It comes from the client, so an operator's must be one of that name.
+    /// A build for several architectures has several, with commas between them.
     Image(String),
 }
 

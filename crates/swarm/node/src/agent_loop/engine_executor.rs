@@ -49,9 +49,6 @@ use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
 use crate::proxy::{HostProxy, containers};
 
-/// In uname's spelling, as Docker shows it (`x86_64`).
-pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
-
 pub(crate) struct EngineExecutor {
     pub(crate) engine: Engine,
     net: Net,
@@ -281,7 +278,7 @@ impl Executor for EngineExecutor {
             containers: self.routed_containers(),
             hostname: self.hostname.get(),
             os: "linux".into(),
-            architecture: ARCHITECTURE.into(),
+            architecture: skep_os::machine::architecture().into(),
             nano_cpus: cpus() * 1_000_000_000,
             memory_bytes: i64::try_from(skep_os::memory::total_bytes()).unwrap_or(i64::MAX),
             generic: self.generic_resources.clone(),

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::act::Act;
-use super::engine_executor::ARCHITECTURE;
+
 use super::executor::{Executor, TaskContext};
 use super::peers::first_to_answer;
 use super::reports::SharedReports;
@@ -220,7 +220,7 @@ fn facts((node_id, hostname): &(NodeId, Hostname)) -> NodeFacts {
         node_id: node_id.clone(),
         hostname: hostname.get(),
         os: "linux".into(),
-        architecture: ARCHITECTURE.into(),
+        architecture: skep_os::machine::architecture().into(),
     }
 }
 

@@ -68,7 +68,11 @@ impl Sharing {
 
     async fn among_nodes(&self, name: &Reference, registry: Registry) -> Result<Option<LookedUp>, ImageError> {
         let Some((image, is_pinned)) = self.choose_among_nodes(name, registry).await? else { return Ok(None) };
-        Ok(Some(LookedUp { digest: is_pinned.then(|| image.id.to_string()), volumes: image.volumes }))
+        Ok(Some(LookedUp {
+            digest: is_pinned.then(|| image.id.to_string()),
+            volumes: image.volumes,
+            architectures: Vec::from_iter(is_pinned.then_some(image.platform.architecture)),
+        }))
     }
 
     /// The id must have this name on a node or in a kept revision. Otherwise an operator could pin the image of another
@@ -90,7 +94,11 @@ impl Sharing {
                 }
             }
         };
-        Ok(Some(LookedUp { digest: Some(id.to_owned()), volumes: image.volumes }))
+        Ok(Some(LookedUp {
+            digest: Some(id.to_owned()),
+            volumes: image.volumes,
+            architectures: vec![image.platform.architecture],
+        }))
     }
 }
 

@@ -239,12 +239,12 @@ impl Sharing {
             view.tasks_of_node(node_id).filter(|task| task.is_live()).flat_map(|task| task.spec.containers());
         let has_name = |image: &str| image.parse().as_ref() == Ok(name);
         let is_awaited = || {
-            let mut images = view.services().flat_map(|service| service.spec.task.named_images());
+            let mut images = view.services().flat_map(|service| service.spec.task.images());
             images.any(|image| has_name(image) && awaits_image(&view, node_id, image))
         };
         let orders = ImageOrders::of(&view);
         let order = orders.of_node(node_id).iter().find(|(image, _)| has_name(image));
-        let auth = match (containers.find(|container| container.named_images().any(has_name)), order) {
+        let auth = match (containers.find(|container| container.images().any(has_name)), order) {
             (_, Some((_, ImageOrder::Fetch { auth, .. }))) => auth.clone(),
             (Some(container), _) => {
                 let is_same_registry = container.image.parse::<Reference>().is_ok_and(|own| own.domain == name.domain);
@@ -257,13 +257,15 @@ impl Sharing {
         let offers = offers(member, &view, name).await;
         let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);
         // A pull would take the name from this host's own image.
-        if may_pull && architecture == std::env::consts::ARCH && self.images.unpublished(name).is_none() {
+        if may_pull && architecture == skep_os::machine::architecture() && self.images.unpublished(name).is_none() {
             let options = PullOptions { auth: auth.clone(), platform: None };
             if let Ok(id) = self.images.pull(&name.to_string(), options, ProgressSender::silent()).await {
                 return Some(id);
             }
         }
-        let suitable = || offers.iter().filter(|offer| offer.architecture == *architecture);
+        // Any node can keep the second copy of a build. Its service's platforms say where it runs.
+        let is_build = |name: &Reference| name.digest.is_some() && skep_access::stack_of(name).is_some();
+        let suitable = || offers.iter().filter(|offer| is_build(name) || offer.architecture == *architecture);
         if let Some(image) = choose(name, suitable(), Registry::Unknown) {
             return Some(image.id);
         }

@@ -12,6 +12,7 @@ use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
 use skep_deployer::{Purpose, Ready};
 use skep_image::RegistryAuth;
+use skep_model::images::BuildHost;
 use skep_model::secret::SecretBytes;
 use skep_model::stack::git::{DeployOptions, GitSource};
 use skep_model::stack::plan::StackPlan;
@@ -27,6 +28,7 @@ use crate::extract::{Params, Path, RawJson, header};
 use crate::route::manual::Manual;
 use crate::route::{FORM_BYTES, Need, Route, doc, post};
 use crate::routes::volume_transfers::keep_copy;
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
 const MAX_MONITOR: Duration = Duration::from_hours(24);
@@ -45,7 +47,9 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<Bundle>()
                 .returns::<CheckReply>(),
         ),
-        post("/skep/stacks/{name}/plan", Need::Stack, plan)
+        post("/skep/stacks/{name}/build-hosts", Need::Stack, build_hosts).only_reads().unaudited().manual(
+doc("Takes the placements of services by name, and returns a node that builds for each of their architectures.").returns::<Vec<BuildHost>>()),
+post("/skep/stacks/{name}/plan", Need::Stack, plan)
             .only_reads()
             .unaudited()
             .body(MAX_BUNDLE_JSON_BYTES)
@@ -131,27 +135,33 @@ fn consent(query: &Params) -> Consent {
 }
 
 /// The path names the stack, whatever the bundle or its files say: the role was checked for that name.
-async fn bundle(name: String, RawJson(body): RawJson) -> Result<Bundle> {
+async fn bundle(caller: ImageCaller, name: String, RawJson(body): RawJson) -> Result<Bundle> {
     let decoded = skep_os::blocking(move || serde_json::from_slice::<Bundle>(&body)).await;
     // The decoder's text could quote a value.
     let mut bundle = decoded.map_err(|error| {
         ApiError::invalid(format!("the body is no valid bundle: see line {}, column {}", error.line(), error.column()))
     })?;
     bundle.name = name;
-    Ok(bundle)
+    skep_os::blocking(move || crate::routes::contents::complete(&caller.builder(), &mut bundle).map(|()| bundle)).await
+}
+
+async fn build_hosts(State(state): State<ServerState>, RawJson(body): RawJson) -> Result<Json<Vec<BuildHost>>> {
+    let placements = serde_json::from_slice(&body).map_err(|_| ApiError::invalid("the body has no placements"))?;
+    Ok(Json(state.deployer().build_hosts(&placements)?))
 }
 
 async fn check(
     State(state): State<ServerState>,
     Path(name): Path<String>,
     query: Params,
+    caller: ImageCaller,
     body: RawJson,
 ) -> Result<Json<CheckReply>> {
     let describe = |problem: Problem, error: bool| {
         let at = problem.at.unwrap_or_default();
         FileProblem { error, file: at.file.to_string(), line: at.line, column: at.column, message: problem.message }
     };
-    let (bundle, options) = (bundle(name, body).await?, DeployOptions::default());
+    let (bundle, options) = (bundle(caller, name, body).await?, DeployOptions::default());
     Ok(Json(match state.deployer().load(bundle, query.number("base")?, &options).await? {
         Ok(translation) => CheckReply {
             valid: true,
@@ -184,9 +194,10 @@ async fn plan(
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
+    caller: ImageCaller,
     body: RawJson,
 ) -> Result<Json<StackPlan>> {
-    let ready = prepare(&state, &door, bundle(name, body).await?, (&query, &headers), Purpose::Plan).await?;
+    let ready = prepare(&state, &door, bundle(caller, name, body).await?, (&query, &headers), Purpose::Plan).await?;
     plan_of(&state, &door, ready, &query).await.map(Json)
 }
 
@@ -196,9 +207,10 @@ async fn deploy(
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
+    caller: ImageCaller,
     body: RawJson,
 ) -> Result<Json<DeployReply>> {
-    let ready = prepare(&state, &door, bundle(name, body).await?, (&query, &headers), Purpose::Deploy).await?;
+    let ready = prepare(&state, &door, bundle(caller, name, body).await?, (&query, &headers), Purpose::Deploy).await?;
     submit(&state, &door, ready, &query).await.map(Json)
 }
 

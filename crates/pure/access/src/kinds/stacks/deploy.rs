@@ -68,6 +68,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
             spec.task.container.image = pin.image;
             spec.task.container.pull_auth = pin.credentials;
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
+            pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
             volumes::add_of_image(&mut spec, &wish.name, &pin.volumes);
             let declared_replicas = replicas(&spec);

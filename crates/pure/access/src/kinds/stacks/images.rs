@@ -1,14 +1,15 @@
 //! Pins the images of each service of a deploy. A tag keeps its pin until the file changes it, or the user asks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::extras::volumes;
 use skep_model::reference::{Reference, is_digest};
 use skep_model::secret::SecretBytes;
 
+use skep_model::node::normal_architecture;
 use skep_model::stack::StackService;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
-use skep_model::task::ContainerSpec;
+use skep_model::task::{ContainerSpec, Platform, TaskSpec};
 use skep_model::volume::database;
 use skep_store::View;
 
@@ -78,7 +79,9 @@ impl<'a> Pins<'a> {
             credentials: credentials.clone(),
         };
         match &wish.built {
-            Some(Built::Image(id)) if is_digest(id) => image.digest = Some(id.clone()),
+            Some(Built::Image(ids)) if ids.split(',').all(is_digest) => {
+                image.digest = ids.split(',').next().map(str::to_owned)
+            }
             Some(Built::Image(id)) => return Err(invalid(&format_args!("{id:?} is not the id of an image"))),
             Some(Built::Pending) if self.facts.is_plan => {
                 let was_built = |entry: &&&StackService| entry.declared_image.starts_with(&image.familiar());
@@ -144,6 +147,77 @@ impl<'a> Pins<'a> {
         }
         container.named_images_mut().skip(1).zip(pinned).for_each(|((_, source), pin)| *source = pin);
         Ok(())
+    }
+
+    /// Keeps the tasks on nodes that can run their image. Call it once the container has its pin.
+    pub(super) fn fit_architectures(
+        &mut self,
+        wish: &ServiceWish,
+        earlier: &[&StackService],
+        task: &mut TaskSpec,
+    ) -> Result<()> {
+        let Ok(pinned) = task.container.image.parse::<Reference>() else { return Ok(()) };
+        let last =
+            earlier.iter().map(|entry| &entry.spec.task).find(|last| last.container.image == task.container.image);
+        let of_nodes = BTreeSet::from_iter(
+            self.view
+                .nodes()
+                .map(|node| normal_architecture(&node.description.architecture))
+                .filter(|name| !name.is_empty()),
+        );
+        let is_mixed = of_nodes.len() > 1;
+        let mut images = BTreeMap::new();
+        match &wish.built {
+            Some(Built::Image(ids)) if last.is_none() || is_mixed => {
+                for id in ids.split(',') {
+                    let named = wish.spec.task.container.image.parse().unwrap_or_else(|_| pinned.clone());
+                    let image = Reference { digest: Some(id.to_owned()), ..named };
+                    images.extend(self.by_architecture(ImageQuery { image, is_on_nodes: true }, None)?);
+                }
+            }
+            Some(_) => {}
+            None if is_mixed => {
+                let query = ImageQuery { image: pinned, is_on_nodes: wish.pull == Pull::Never };
+                // A pinned image needs no registry. Without an answer the last platforms stay.
+                images = self.by_architecture(query, task.container.pull_auth.as_ref()).unwrap_or_default();
+                if of_nodes.iter().all(|architecture| images.contains_key(architecture)) {
+                    return Ok(());
+                }
+            }
+            None => return Ok(()),
+        }
+        let linux = |architecture: &String| Platform { architecture: architecture.clone(), os: "linux".to_owned() };
+        let mut platforms = Vec::from_iter(images.keys().map(linux));
+        if images.is_empty()
+            && let Some(last) = last
+        {
+            platforms.extend(last.placement.iter().flat_map(|placement| &placement.platforms).cloned());
+            images.extend(
+                last.container.builds().map(|(architecture, image)| (architecture.to_owned(), image.to_owned())),
+            );
+        }
+        if wish.built.is_some() && images.len() > 1 {
+            task.container.extras.get_or_insert_default().builds = images;
+        }
+        let has_one = task.placement.as_ref().is_some_and(|placement| placement.platforms.len() == 1);
+        if !platforms.is_empty() && !has_one {
+            task.placement.get_or_insert_default().platforms = platforms;
+        }
+        Ok(())
+    }
+
+    /// Returns the pinned name for each architecture that the image has.
+    fn by_architecture(
+        &mut self,
+        query: ImageQuery,
+        credentials: Option<&SecretBytes>,
+    ) -> Result<BTreeMap<String, String>> {
+        let found = self.facts.images.get(&query).into_iter().flatten();
+        let Some((pinned, _)) = self.look_up(query, credentials)? else { return Ok(BTreeMap::new()) };
+        Ok(found
+            .flat_map(|found| &found.architectures)
+            .map(|name| (normal_architecture(name), pinned.clone()))
+            .collect())
     }
 
     fn may_have_moved(&self, wish: &ServiceWish, image: &Reference) -> bool {

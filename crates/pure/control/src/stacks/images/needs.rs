@@ -50,6 +50,7 @@ pub(super) fn needs<'a>(view: &'a View, revision: &'a Revision, holdings: &Holdi
             let running = tasks.iter().filter(|_| tasks_suffice).filter(runs_it);
             let running = BTreeSet::from_iter(running.filter_map(|task| task.node_id.as_ref()));
             let lacking = likely.iter().filter(|node| !running.contains(&node.id) && !holdings.has(node, image));
+            let lacking = lacking.filter(|node| !crate::architectures::is_for_others(&spec.task, image, node));
             let auth = spec.task.containers().find_map(|container| container.credentials_for(image));
             needs.push(Need { service: name, image, auth, lacking: lacking.copied().collect() });
         }

@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 
 /// Commands of the docker CLI that skep lacks.
-const COMMANDS: &str = "attach build builder buildx commit compose container context cp create diff events exec export \
-                        history image images import info inspect kill load login logout logs pause plugin port ps \
+const COMMANDS: &str = "attach build builder buildx commit compose container cp create diff events exec export \
+                        history image images import info inspect kill load logout logs pause plugin port ps \
                         pull push rename restart rm rmi run save search start stats stop system tag unpause update \
                         version wait";
 

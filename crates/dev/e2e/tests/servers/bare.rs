@@ -1,0 +1,63 @@
+//! Lab hosts that have only sshd, and a laptop that has only the client. SSH knows the hosts as `server1` and so on.
+
+use std::process::Stdio;
+
+use skep_e2e::shell::Shell;
+use skep_e2e::{Lab, Ran, skep_binary};
+
+pub(super) fn servers(count: u8) -> Option<Shell> {
+    let mut shell = Shell::of(Lab::hosts(count))?;
+    let home = shell.folder.path().display().to_string();
+    let client =
+        std::env::var_os("SKEP_CLIENT_BIN").map_or_else(|| skep_binary().with_file_name("skep-remote"), Into::into);
+    let names = String::from_iter(
+        (1..=shell.lab.size()).map(|host| format!("Host server{host}\nHostName {}\n", shell.lab.address(host))),
+    );
+    let common =
+        "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\nKexAlgorithms curve25519-sha256";
+    shell.write("ssh_config", &format!("{common}\nIdentityFile {home}/key\n{names}"));
+    shell.write("ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh -F {home}/ssh_config \"$@\"\n"));
+    shell.write("boot.sh", include_str!("boot.sh"));
+    shell.write("systemctl", include_str!("systemctl.sh"));
+    shell.sh(&format!("ssh-keygen -q -t ed25519 -N '' -f key; install -Dt bin ssh; ln -s {client:?} bin/skep")).ok();
+    (1..=shell.lab.size()).for_each(|host| boot(&shell, host));
+    shell.export("HOME", &home);
+    shell.export("DOCKER_CONFIG", &format!("{home}/.docker"));
+    shell.export("PATH", &format!("{home}/bin:{}", std::env::var("PATH").expect("a search path")));
+    shell.export("SKEP_DOWNLOADS", &skep_binary().to_string_lossy());
+    Some(shell)
+}
+
+pub(super) fn boot(shell: &Shell, host: usize) {
+    let disk = shell.lab.data_root(host).with_file_name("server");
+    shell
+        .sh(&format!("skep lab exec --name $LAB node{host} -- sh -e $PWD/boot.sh {disk:?} $PWD \"$SKEP_E2E_DOCKERD\""))
+        .ok();
+}
+
+/// Begins a script in which `skep` is the client, and no variable names a daemon.
+pub(super) const ON_LAPTOP: &str = "unset -f skep; unset DOCKER_HOST;";
+
+pub(super) fn laptop(shell: &Shell, script: &str) -> Ran {
+    shell.sh(&format!("{ON_LAPTOP} {script}"))
+}
+
+#[track_caller]
+pub(super) fn on(shell: &Shell, host: usize, script: &str) -> String {
+    shell.lab.on(host, &["sh", "-ec", script]).ok()
+}
+
+/// Kills the client when it prints `text`.
+#[track_caller]
+pub(super) fn interrupt(shell: &Shell, command: &str, text: &str) {
+    use std::io::BufRead;
+    let mut script = shell.script(&format!("{ON_LAPTOP} exec {command} 2>&1"));
+    let mut client = script.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("sh runs");
+    let mut lines = std::io::BufReader::new(client.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    let was_printed = lines.any(|line| {
+        eprintln!("{line}");
+        line.contains(text)
+    });
+    client.kill().and_then(|()| client.wait()).expect("the client ends");
+    assert!(was_printed, "`{command}` has not printed {text:?}");
+}

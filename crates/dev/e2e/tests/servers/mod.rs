@@ -1,0 +1,8 @@
+//! From a laptop to servers: setup, login, slow links, other kinds of hosts, and the takeover of Docker.
+
+mod bare;
+mod kinds;
+mod laptop;
+mod manual;
+mod setup;
+mod takeover;

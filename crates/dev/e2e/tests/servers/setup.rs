@@ -1,0 +1,55 @@
+//! `skep setup`.
+
+use skep_e2e::{SOON, eventually};
+
+use super::bare::{ON_LAPTOP, interrupt, laptop, on, servers};
+use crate::deploy::project::{Project, has};
+
+#[test]
+fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anything_changes() {
+    let Some(shell) = servers(2) else { return };
+    let refusal = || laptop(&shell, "skep setup -y root@server1 root@server2").fails("nothing was changed");
+    on(&shell, 1, "mv /etc/ssh/keys /etc/ssh/other");
+    on(&shell, 2, "mount -t tmpfs -o size=9m small /var/lib");
+    has(&refusal(), &["server1: it does not accept your SSH key", "server2: its disk is full"]);
+
+    on(
+        &shell,
+        1,
+        "mv /etc/ssh/other /etc/ssh/keys; echo 4.19.0 >/run/old; mount --bind /run/old /proc/sys/kernel/osrelease",
+    );
+    on(
+        &shell,
+        2,
+        "umount /var/lib; nft 'table ip own { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'",
+    );
+    has(&refusal(), &["server1: kernel: Linux 4.19.0", "server2: closed from", ": 4789/udp."]);
+    for host in [1, 2] {
+        eventually(SOON, "no trace", || on(&shell, host, "ls -A /var/lib; command -v skep || true") == "dpkg");
+    }
+    assert_eq!(laptop(&shell, "skep context ls -q").ok(), "");
+}
+
+#[test]
+fn an_interrupted_setup_is_repeated_and_the_same_command_adds_a_host() {
+    const SETUP: &str = "skep setup -y deploy@server1 root@server2";
+    let Some(shell) = servers(3) else { return };
+    interrupt(&shell, SETUP, "server1 is in the swarm");
+    laptop(&shell, SETUP).ok();
+    let roles = || laptop(&shell, "docker -c production node ls --format '{{.ManagerStatus}}.' | sort | xargs").ok();
+    assert_eq!(roles(), ". Leader.");
+    let shop = Project::new(&shell, "shop", "services: {web: {image: skep/whoami}}");
+    has(
+        &laptop(&shell, "cd shop; skep deploy --monitor 0s 2>&1").ok(),
+        &["Using the swarm production at ssh://deploy@server1"],
+    );
+    let tasks = shop.tasks("web");
+
+    laptop(&shell, "skep setup -y root@server3").fails("choose a --name");
+    laptop(&shell, &format!("{SETUP} root@server3")).ok();
+    assert_eq!(roles(), "Leader. Reachable. Reachable.");
+    assert_eq!(shop.tasks("web"), tasks);
+    assert_eq!(laptop(&shell, "docker context inspect -f '{{.Name}}'").ok(), "default");
+    shell.lab.lab(&["kill", "node1"]).ok();
+    shell.soon(&format!("{ON_LAPTOP} skep login root@server2 --name production; skep stack ls"), "shop");
+}

@@ -1,0 +1,46 @@
+//! `skep` without the daemon, for laptops and CI jobs.
+
+use std::process::ExitCode;
+
+use skep_cli::{Format, SwarmDoctor, entry};
+
+/// Set up a swarm, and deploy Compose projects on it
+#[derive(clap::Parser)]
+#[command(name = "skep", bin_name = "skep", version, arg_required_else_help = true)]
+#[command(after_help = "Start with `skep setup USER@HOST…`, then run `skep deploy` in a folder with a Compose file.")]
+enum Cli {
+    #[command(flatten)]
+    Client(Box<skep_cli::Command>),
+    /// Check what the swarm exposes
+    Doctor {
+        #[command(flatten)]
+        format: Format,
+        #[command(flatten)]
+        of_swarm: SwarmDoctor,
+    },
+    /// Print a completion script for a shell
+    Completion { shell: clap_complete::Shell },
+}
+
+/// That of Linux. The first thread on Windows has an eighth of it.
+const STACK_BYTES: usize = 8 << 20;
+
+fn main() -> std::io::Result<ExitCode> {
+    // The question also turns escape codes on in an old console.
+    #[cfg(windows)]
+    crossterm::ansi_support::supports_ansi();
+    let thread = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(|| entry::main(std::env::args_os().collect(), run))?;
+    Ok(thread.join().unwrap_or(ExitCode::FAILURE))
+}
+
+fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+    match cli {
+        Cli::Client(command) => command.run(),
+        Cli::Doctor { format, of_swarm } => of_swarm
+            .run(&format)?
+            .ok_or_else(|| anyhow::anyhow!("this is only the client: add --swarm, or run `skep doctor` on a host")),
+        Cli::Completion { shell } => entry::print_completion(shell),
+    }
+}

@@ -1,0 +1,189 @@
+//! One host, on which `skep provision` answers requests.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use skep_provision::host::{Facts, Member, PROBE, Rights, quoted};
+use skep_provision::json::{items, text};
+use skep_provision::protocol::{GREETING, Reply, Request};
+use skep_provision::release::Format;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines, empty};
+use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::sync::Mutex;
+
+use super::downloads::Package;
+use super::ssh::Ssh;
+
+/// Time for an election, or for a host's first heartbeat.
+pub(super) const PATIENCE: Duration = Duration::from_mins(2);
+
+pub(super) struct Host {
+    pub(super) facts: Facts,
+    pub(super) ssh: Ssh,
+    /// The format of the package in the working directory of `skep provision`.
+    staged: Option<Format>,
+    pipes: Mutex<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
+    _child: Child,
+}
+
+pub(super) async fn retry<T>(limit: Duration, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(error) if began.elapsed() < limit && !error.is::<Lost>() => {
+                tokio::time::sleep(Duration::from_millis(200)).await
+            }
+            result => return result,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: the connection was lost")]
+struct Lost(String);
+
+/// Signs in, and finds the way to become root. It may ask the user.
+pub(super) async fn probe(ssh: &mut Ssh) -> anyhow::Result<Facts> {
+    let facts = Facts::parse(&ssh.destination, &ssh.run(PROBE, empty()).await?);
+    if let Some(obstacle) = facts.obstacle() {
+        bail!(obstacle);
+    }
+    ssh.rights = facts.rights;
+    if facts.rights == Rights::SudoWithPassword {
+        ensure!(std::io::stdin().is_terminal(), "sudo wants a password, and there is no terminal to ask on");
+        ssh.sudo_password = rpassword::prompt_password(format!("Password for sudo on {}: ", ssh.destination))?;
+        ssh.run("true", empty()).await.context("sudo does not accept it")?;
+    }
+    Ok(facts)
+}
+
+impl Host {
+    /// Starts the installed skep, or else the one in the package, from a folder that goes when it ends.
+    pub(super) async fn open(ssh: Ssh, facts: Facts, package: Option<&Package>) -> anyhow::Result<Self> {
+        let script = match package {
+            None => "skep provision".to_owned(),
+            Some(Package { format, digest, content }) => {
+                let (name, bytes, unpack) = (format.staged_name(), content.len(), format.unpacking());
+                // A hardened host runs no program from /tmp or /var/tmp.
+                format!(
+                    "set -e; cd \"$(mktemp -d /var/lib/.skep-XXXXXX)\"; trap 'rm -rf \"$PWD\"' EXIT; trap exit HUP PIPE TERM\n\
+ head -c {bytes} >{name}; echo '{digest}  {name}' | sha256sum -c >/dev/null\n\
+ {unpack}; chmod +x skep; ./skep provision"
+                )
+            }
+        };
+        let (mut child, mut input) = ssh.start(&script).await?;
+        let mut lines = BufReader::new(child.stdout.take().context("ssh has no output")?).lines();
+        // If it fails, the host's message says why.
+        let _ = input.write_all(package.map_or(&[], |package| &package.content)).await;
+        while let Some(line) = lines.next_line().await? {
+            if line == GREETING {
+                return Ok(Self {
+                    facts,
+                    ssh,
+                    staged: package.map(|package| package.format),
+                    pipes: Mutex::new((input, lines)),
+                    _child: child,
+                });
+            }
+        }
+        drop(input);
+        Err(ssh.output(child).await.err().unwrap_or_else(|| anyhow!("no message")).context("skep does not run there"))
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(&self, request: Request) -> anyhow::Result<T> {
+        let (input, lines) = &mut *self.pipes.lock().await;
+        let exchange = async {
+            input.write_all(format!("{}\n", json!(request)).as_bytes()).await.ok()?;
+            input.flush().await.ok()?;
+            lines.next_line().await.ok()?
+        };
+        let line = exchange.await.ok_or_else(|| Lost(self.ssh.destination.clone()))?;
+        let value =
+            serde_json::from_str::<Reply>(&line)?.map_err(|error| anyhow!("{}: {error}", self.ssh.destination))?;
+        Ok(serde_json::from_value(value)?)
+    }
+
+    pub(super) async fn tell(&self, request: Request) -> anyhow::Result<()> {
+        self.ask::<Value>(request).await.map(drop)
+    }
+
+    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        self.ask(Request::Call { method: "GET".into(), path: path.into(), body: Value::Null }).await
+    }
+
+    pub(super) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+        Ok(items(&self.get(path).await?).to_vec())
+    }
+
+    pub(super) async fn post(&self, path: &str, body: Value) -> anyhow::Result<()> {
+        self.tell(Request::Call { method: "POST".into(), path: path.into(), body }).await
+    }
+
+    /// Changes the spec of a node, a service or the swarm.
+    pub(super) async fn update(&self, path: &str, edit: impl Fn(&mut Value)) -> anyhow::Result<()> {
+        retry(PATIENCE, async || {
+            let mut object = self.get(path).await?;
+            edit(&mut object["Spec"]);
+            self.post(&format!("{path}/update?version={}", object["Version"]["Index"]), object["Spec"].take()).await
+        })
+        .await
+    }
+
+    /// Waits for the end of a join that an earlier attempt has begun.
+    pub(super) async fn member(&self) -> anyhow::Result<Option<Member>> {
+        retry(PATIENCE, async || {
+            let info = self.get("/info").await?;
+            ensure!(
+                info["Swarm"]["LocalNodeState"] != "pending",
+                "{}: it does not reach the managers of its swarm",
+                self.ssh.destination
+            );
+            Ok(Member::of(&info))
+        })
+        .await
+    }
+
+    pub(super) async fn install(&self) -> anyhow::Result<()> {
+        let installing = self.staged.filter(|_| self.facts.program.is_none()).map(Format::installing);
+        let group = (!self.facts.may_use_socket)
+            .then(|| format!("groupadd -rf docker; usermod -aG docker {}", quoted(&self.facts.user)));
+        for script in installing.into_iter().chain(group) {
+            self.tell(Request::Run(script)).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn init(&self, address: &str, mut request: Value) -> anyhow::Result<()> {
+        (request["ListenAddr"], request["AdvertiseAddr"]) = ("0.0.0.0:2377".into(), address.into());
+        self.post("/swarm/init", request).await
+    }
+
+    pub(super) async fn join(&self, address: &str, manager: &Self, as_manager: bool) -> anyhow::Result<()> {
+        let swarm = retry(PATIENCE, async || manager.get("/swarm").await).await?;
+        let token = &swarm["JoinTokens"][if as_manager { "Manager" } else { "Worker" }];
+        let info = manager.get("/info").await?;
+        let managers =
+            Vec::from_iter(items(&info["Swarm"]["RemoteManagers"]).iter().map(|manager| text(&manager["Addr"])));
+        let request = json!({ "ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": address, "RemoteAddrs": managers, "JoinToken": token });
+        self.post("/swarm/join", request).await
+    }
+
+    /// On a manager: waits until a node is ready in its role.
+    pub(super) async fn await_node(&self, id: &str) -> anyhow::Result<()> {
+        retry(PATIENCE, async || {
+            let node = self.get(&format!("/nodes/{id}")).await?;
+            let has_role = node["Spec"]["Role"] == "worker" || node["ManagerStatus"]["Reachability"] == "reachable";
+            ensure!(
+                node["Status"]["State"] == "ready" && has_role,
+                "{} does not become ready",
+                text(&node["Description"]["Hostname"])
+            );
+            Ok(())
+        })
+        .await
+    }
+}

@@ -1,0 +1,199 @@
+//! `skep setup`: from hosts with only SSH to a swarm that this machine talks to.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::{Args, ValueHint};
+use ipnet::Ipv4Net;
+use serde_json::json;
+use skep_model::doctor::Diagnosis;
+use skep_provision::host::Remarks;
+use skep_provision::network::{self, DATA_PATH_PORT, Port};
+use skep_provision::protocol::Request;
+use skep_provision::setup::{Entry, describe, entries};
+
+use super::extras::ExtraFlags;
+use super::fleet::{self, FleetFlags, each, facts, say};
+use super::host::{Host, retry};
+use super::ssh::parse_destination;
+use crate::api::Api;
+use crate::output::{Line, to_stdout};
+
+/// Make servers a swarm, over SSH; the same command adds a host
+///
+/// It checks every host and the ports between them, shows its plan, and asks. Then it installs skep, opens ufw or
+/// firewalld, joins the hosts, and makes the swarm the one that `skep deploy` talks to. After an interruption, run it
+/// again. Each host needs Linux with systemd, and root or sudo.
+#[derive(Args)]
+#[command(after_help = "Examples:
+  skep setup root@203.0.113.1 root@203.0.113.2 root@203.0.113.3
+  skep setup a b c d                     adds d to the swarm of a, b and c
+  skep setup a --domain swarm.example.com --account ada --backup s3:https://s3.example.com/backups")]
+pub struct Setup {
+    /// USER@HOST, USER@HOST:PORT, or a name from ~/.ssh/config
+    #[arg(required = true, num_args = 1..=100, value_name = "HOST", value_parser = parse_destination, value_hint = ValueHint::Hostname)]
+    hosts: Vec<String>,
+    /// Number of managers [default: 3, or 1 with fewer hosts]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=7))]
+    managers: Option<u8>,
+    /// Network between the hosts [default: a private one that works, else the public addresses]
+    #[arg(long, value_name = "CIDR")]
+    subnet: Option<Ipv4Net>,
+    /// Stop and disable dockerd, with its containers; its data stays on disk. `skep takeover` brings them along
+    #[arg(long)]
+    replace_docker: bool,
+    #[command(flatten)]
+    fleet: FleetFlags,
+    #[command(flatten)]
+    extras: ExtraFlags,
+}
+
+fn first_manager(hosts: &[Host]) -> Option<&Host> {
+    hosts.iter().find(|host| host.facts.member.as_ref().is_some_and(|member| member.is_manager))
+}
+
+impl Setup {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let mut extras = self.extras.read()?;
+        let mut hosts = self.fleet.connect(&self.hosts).await?;
+        self.fleet.check_name(&hosts)?;
+        for host in hosts.iter_mut().filter(|host| !host.facts.has_dockerd) {
+            if host.get("/_ping").await.is_ok() {
+                host.facts.member = host.member().await?;
+            }
+        }
+        let data_path = match first_manager(&hosts) {
+            Some(manager) => serde_json::from_value(manager.get("/swarm").await?["DataPathPort"].take())?,
+            None => DATA_PATH_PORT,
+        };
+        let ports = network::ports(data_path);
+        let addresses = self.check(&hosts, &ports).await?;
+        let entries = self.entries(&hosts).await.context("nothing was changed")?;
+        if entries.contains(&Entry::Init) && !self.fleet.yes && !self.fleet.dry_run {
+            extras.ask()?;
+        }
+
+        let steps = hosts
+            .iter()
+            .zip(&addresses)
+            .zip(&entries)
+            .map(|((host, address), entry)| describe(&host.facts, *address, *entry));
+        println!("\nThe plan for the swarm {}:", self.fleet.name);
+        to_stdout(&Vec::from_iter(steps.chain(extras.describe()).map(|step| Line::text(&format!("  {step}")))));
+        if self.fleet.dry_run {
+            return Ok(());
+        }
+        extras.read_password(first_manager(&hosts)).await?;
+        self.fleet.confirm()?;
+
+        let work = async {
+            self.form_swarm(&mut hosts, &addresses, &ports).await?;
+            let manager = first_manager(&hosts).context("no host has become a manager")?;
+            // A new connection, which has the user's new group.
+            let mut api = self.fleet.remember(manager)?;
+            let _connection = api.share_ssh_connection()?;
+            try_network(&api, &hosts).await?;
+            extras.apply(&api, &self.fleet.name).await
+        };
+        Box::pin(work).await.map_err(|error| {
+            anyhow::anyhow!("{error:#}\nThe setup is not complete. Run the same command again to go on.")
+        })?;
+        let name = &self.fleet.name;
+        println!("\nThe swarm {name} is ready. In a folder with a Compose file, run `skep deploy`.");
+        println!("The docker CLI reaches it with `docker --context {name}`; its own context is unchanged.");
+        Ok(())
+    }
+
+    /// Returns the hosts' addresses, or everything that stands in the way.
+    async fn check(&self, hosts: &[Host], ports: &[Port]) -> anyhow::Result<Vec<Ipv4Addr>> {
+        let mut remarks = Remarks::default();
+        for host in hosts.iter().filter(|host| host.facts.has_dockerd && !self.replace_docker) {
+            remarks.refusals.push(format!("{0}: it has dockerd. `skep takeover {0}` moves its containers and data; --replace-docker only stops them", host.facts.destination));
+        }
+        fleet::examine(hosts, &mut remarks).await?;
+        let mut tried = Vec::new();
+        for choice in network::choices(&facts(hosts), self.subnet) {
+            tried.push((fleet::closed_ports(hosts, &choice, ports).await?, choice));
+            if tried.iter().any(|(closed, _)| closed.is_empty()) {
+                break;
+            }
+        }
+        let no_address = || {
+            (vec!["not every host has an IPv4 address of its own in the network: see --subnet".to_owned()], Vec::new())
+        };
+        let (closed, addresses) =
+            tried.into_iter().min_by_key(|(closed, _)| closed.concat().len()).unwrap_or_else(no_address);
+        remarks.refusals.extend(closed);
+        crate::stack::warn(&remarks.notes);
+        fleet::refuse(&remarks.refusals).and(Ok(addresses))
+    }
+
+    async fn entries(&self, hosts: &[Host]) -> anyhow::Result<Vec<Entry>> {
+        let nodes = match first_manager(hosts) {
+            Some(manager) => manager.list("/nodes").await?,
+            None => Vec::new(),
+        };
+        entries(&facts(hosts), &nodes, self.managers.map(usize::from)).map_err(anyhow::Error::msg)
+    }
+
+    async fn form_swarm(&self, hosts: &mut [Host], addresses: &[Ipv4Addr], ports: &[Port]) -> anyhow::Result<()> {
+        fleet::open_firewalls(hosts, addresses, ports, true).await?;
+        each(hosts.iter_mut().filter(|host| host.facts.member.is_none() || !host.facts.may_use_socket), async |host| {
+            say(&format!("Installing and starting skep on {}", host.facts.destination));
+            if host.facts.has_dockerd {
+                host.tell(Request::StopDocker).await?;
+            }
+            host.install().await?;
+            host.tell(Request::StartSkep).await?;
+            // A daemon that was off may be in a swarm.
+            host.facts.member = host.member().await?;
+            Ok(())
+        })
+        .await?;
+        for (position, entry) in self.entries(hosts).await?.into_iter().enumerate() {
+            let (host, address) = (&hosts[position], addresses[position].to_string());
+            let manager = first_manager(hosts).unwrap_or(host);
+            match entry {
+                Entry::Init => host.init(&address, json!({})).await?,
+                Entry::JoinAsManager | Entry::JoinAsWorker => {
+                    host.join(&address, manager, entry == Entry::JoinAsManager).await?
+                }
+                Entry::Promote | Entry::Stay => {}
+            }
+            let member = host.member().await?.context("a host has left the swarm")?;
+            if entry == Entry::Promote {
+                manager.update(&format!("/nodes/{}", member.node_id), |spec| spec["Role"] = "manager".into()).await?;
+            }
+            manager.await_node(&member.node_id).await?;
+            say(&format!("{} is in the swarm", host.facts.destination));
+            hosts[position].facts.member = Some(member);
+        }
+        Ok(())
+    }
+}
+
+async fn try_network(api: &Api, hosts: &[Host]) -> anyhow::Result<()> {
+    say("Testing the network between the hosts");
+    let diagnosis = retry(Duration::from_secs(20), async || {
+        let diagnosis: Diagnosis = api.get("/skep/network/doctor").await?;
+        // The new host may replace one that is down.
+        let is_other = |name: &String| hosts.iter().all(|host| host.facts.hostname != *name);
+        let down = Vec::from_iter(diagnosis.hosts.iter().filter(|host| !host.answered && is_other(&host.host)));
+        let wrong = diagnosis
+            .findings
+            .iter()
+            .filter(|finding| finding.wrong && !down.iter().any(|host| finding.says.contains(&host.host)));
+        let wrong = Vec::from_iter(wrong.map(|finding| format!("{} {}", finding.says, finding.advice)));
+        ensure!(wrong.is_empty(), wrong.join("\n"));
+        Ok(diagnosis)
+    })
+    .await?;
+    crate::stack::warn(&Vec::from_iter(
+        diagnosis.findings.into_iter().filter(|finding| finding.wrong).map(|finding| finding.says),
+    ));
+    if diagnosis.encrypted {
+        say("All traffic between the hosts is encrypted");
+    }
+    Ok(())
+}

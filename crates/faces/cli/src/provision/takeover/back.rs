@@ -1,0 +1,227 @@
+//! From skep back to Docker, with the data that was written meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
+use skep_provision::host::quoted;
+use skep_provision::json::{name, text};
+use skep_provision::protocol::Request;
+use skep_provision::takeover::{self, Place, Stage, Transfer};
+
+use super::run::Run;
+use crate::provision::fleet::{each, say, tell_all};
+use crate::provision::host::{Host, PATIENCE, retry};
+
+pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
+    run.read_secrets().await?;
+    let transfers = match run.record.stage {
+        Stage::Starting | Stage::Done => Some(choose_transfers(run).await?),
+        Stage::Stopping | Stage::Joining => Some(takeover::transfers_before_start(&run.record.plan)),
+        _ => None,
+    };
+    for Transfer { volume, from, to, .. } in transfers.iter().flatten() {
+        let [from, to] = [from, to].map(|position| &run.record.plan.hosts[*position].hostname);
+        let way =
+            if from == to { String::new() } else { format!(", from {from} through this machine, during the pause") };
+        say(&format!("The volume {volume} returns to dockerd on {to}{way}."));
+    }
+    if run.flags.dry_run {
+        return Ok(());
+    }
+    if let Some(transfers) = transfers {
+        say(
+            "ALL CONTAINERS STOP, and start under Docker as they were before the takeover. Only volumes keep what is newer.",
+        );
+        run.flags.confirm()?;
+        mirror(run, &transfers, false).await?;
+        run.enter(Stage::Returning(transfers)).await?;
+    }
+    if let Stage::Returning(transfers) = run.record.stage.clone() {
+        say("Stopping skep");
+        // No manager is left to move a task when the containers stop.
+        tell_all(&run.hosts, Request::StopSkep).await?;
+        tell_all(&run.hosts, Request::TearDown).await?;
+        tell_all(&run.hosts, Request::StopDocker).await?;
+        mirror(run, &transfers, true).await?;
+        for transfer in transfers.iter().filter(|transfer| transfer.from != transfer.to) {
+            Box::pin(carry(run, transfer))
+                .await
+                .with_context(|| format!("cannot return the volume {}", transfer.volume))?;
+        }
+        run.enter(Stage::PuttingBack(transfers)).await?;
+    }
+    if let Stage::PuttingBack(transfers) = &run.record.stage {
+        for (position, (host, plan)) in run.planned().enumerate() {
+            let volumes = Vec::from_iter(
+                transfers.iter().filter(|transfer| transfer.to == position).map(|transfer| transfer.volume.clone()),
+            );
+            if volumes.is_empty() {
+                continue;
+            }
+            let folder: String = host.ask(Request::PutBack { docker_root: plan.docker_root.clone(), volumes }).await?;
+            say(&format!("{}: the replaced files are in {folder}", plan.hostname));
+        }
+        run.enter(Stage::Resuming).await?;
+    }
+    if run.record.stage == Stage::Resuming {
+        say("Starting Docker");
+        resume(run).await?;
+    }
+    run.unpause().await?;
+    for (host, plan) in run.planned() {
+        for container in &plan.running {
+            if let Err(error) = host.post(&format!("/containers/{container}/start"), Value::Null).await {
+                say(&format!("{error:#}"));
+            }
+        }
+    }
+    run.verify().await.context("Docker has the hosts")?;
+    println!("Everything runs on Docker again.");
+    if run.hosts.len() > 1 {
+        println!("Services with volumes have a constraint for the hosts of their data. Keep it when you deploy again.");
+    }
+    Ok(())
+}
+
+async fn locate(host: &Host, places: Vec<Place>) -> anyhow::Result<Vec<(String, bool)>> {
+    host.ask(Request::Locate(places)).await
+}
+
+async fn choose_transfers(run: &Run<'_>) -> anyhow::Result<Vec<Transfer>> {
+    let plan = &run.record.plan;
+    let names = BTreeSet::from_iter(plan.hosts.iter().flat_map(|host| &host.volumes).map(|volume| volume.name.clone()));
+    let held = each(&run.hosts, async |host| {
+        let found = locate(host, names.iter().cloned().map(Place::Skep).collect()).await?;
+        Ok(names.iter().zip(found).filter(|(_, (_, exists))| *exists).map(|(name, _)| name.clone()).collect())
+    })
+    .await?;
+    let homes = match run.manager().list("/skep/volumes").await {
+        Ok(volumes) => Some(homes(run, &volumes).await?),
+        Err(error) => {
+            say(&format!("skep cannot say what has changed since the takeover: {error:#}"));
+            None
+        }
+    };
+    for (host, own) in run.planned() {
+        let listed = host.get("/volumes").await.unwrap_or_default();
+        for new in
+            skep_provision::json::items(&listed["Volumes"]).iter().map(name).filter(|volume| !names.contains(*volume))
+        {
+            say(&format!(
+                "The volume {new} on {} is newer than the takeover, and stays in skep's data root.",
+                own.hostname
+            ));
+        }
+    }
+    takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)
+}
+
+/// Returns the position of each volume's home, and tells the user what else has changed.
+async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<String, usize>> {
+    let nodes = run.manager().list("/nodes").await?;
+    let position = |node: &Value| {
+        let mut named = run
+            .record
+            .plan
+            .hosts
+            .iter()
+            .enumerate()
+            .filter(|(_, host)| node["Description"]["Hostname"] == host.hostname);
+        named
+            .clone()
+            .find(|(_, host)| node["Status"]["Addr"] == host.address)
+            .or(named.next())
+            .map(|(position, _)| position)
+    };
+    let mut homes = BTreeMap::new();
+    for node in &nodes {
+        let hostname = text(&node["Description"]["Hostname"]);
+        let position = position(node).with_context(|| {
+            format!("{hostname} has joined since the takeover, and would go on running: drain and remove it first")
+        })?;
+        homes.extend(
+            volumes
+                .iter()
+                .filter(|volume| volume["HomeID"] == node["ID"])
+                .map(|volume| (name(volume).to_owned(), position)),
+        );
+    }
+    for volume in volumes {
+        ensure!(volume["Moving"].is_null(), "the volume {} is being moved: wait for the end", name(volume));
+    }
+    if run.record.stage == Stage::Done {
+        for service in takeover::changed_services(&run.record, &run.manager().list("/services").await?) {
+            say(&format!(
+                "The service {service} was changed, added or removed since the takeover. Docker does not get that change."
+            ));
+        }
+    }
+    Ok(homes)
+}
+
+async fn mirror(run: &Run<'_>, transfers: &[Transfer], is_last: bool) -> anyhow::Result<()> {
+    each(run.planned().enumerate(), async |(position, (host, plan))| {
+        let own = transfers.iter().filter(|transfer| transfer.from == position && transfer.to == position);
+        let pairs = own.map(|transfer| (transfer.source.clone(), plan.returning(&transfer.volume))).collect();
+        host.tell(Request::Mirror { pairs, is_last }).await
+    })
+    .await
+    .map(drop)
+}
+
+/// Copies a volume between two hosts, which have no way to each other while no engine runs.
+async fn carry(run: &Run<'_>, transfer: &Transfer) -> anyhow::Result<()> {
+    const TAR: &str = "tar --numeric-owner --acls --xattrs --xattrs-include='*' --sparse --gzip";
+    let (from, to) = (&run.hosts[transfer.from], &run.hosts[transfer.to]);
+    let path = async |host, place| anyhow::Ok(quoted(&locate(host, vec![place]).await?.pop().context("no path")?.0));
+    let source = path(from, transfer.source.clone()).await?;
+    let target = path(to, run.record.plan.hosts[transfer.to].returning(&transfer.volume)).await?;
+    let (mut packer, _input) = from.ssh.start(&format!("{TAR} -C {source} -c .")).await?;
+    let archive = packer.stdout.take().context("ssh has no output")?;
+    let unpack = format!("set -e; rm -rf {target}; mkdir -p {target}; {TAR} -C {target} -x; sync -f {target}");
+    tokio::try_join!(from.ssh.output(packer), to.ssh.run(&unpack, archive)).map(drop)
+}
+
+/// Starts Docker with its nodes still paused. Left alone, it would place each task on any host, also on an outdated copy.
+async fn resume(run: &Run<'_>) -> anyhow::Result<()> {
+    each(run.planned(), async |(host, _)| {
+        host.tell(Request::StartDocker).await?;
+        if let Some(key) = &run.unlock_key
+            && host.get("/info").await?["Swarm"]["LocalNodeState"] == "locked"
+        {
+            host.post("/swarm/unlock", json!({ "UnlockKey": key.trim() })).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    let (manager, services) = (run.manager(), &run.record.plan.specs_for_return);
+    for host in run.nodes() {
+        manager.await_node(&host.node_id).await?;
+    }
+    if services.is_empty() {
+        return Ok(());
+    }
+    // Tasks that wait already have no constraint, so they must go first.
+    for service in services {
+        manager
+            .update(&format!("/services/{}", service.id), |spec| {
+                spec.clone_from(&service.request);
+                spec["Mode"]["Replicated"]["Replicas"] = 0.into();
+            })
+            .await?;
+    }
+    retry(PATIENCE, async || {
+        let is_wanted = |task: &Value| {
+            matches!(text(&task["DesiredState"]), "ready" | "running")
+                && services.iter().any(|service| task["ServiceID"] == service.id)
+        };
+        ensure!(!manager.list("/tasks").await?.iter().any(is_wanted), "Docker does not end the old tasks");
+        Ok(())
+    })
+    .await?;
+    for service in services {
+        manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(&service.request)).await?;
+    }
+    Ok(())
+}

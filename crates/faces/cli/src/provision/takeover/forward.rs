@@ -1,0 +1,294 @@
+//! From Docker to skep: plan, prepare, switch, verify.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+use skep_model::encryption::is_public;
+use skep_provision::json::{items, name, text};
+use skep_provision::network::{self, DATA_PATH_PORT, Port};
+use skep_provision::protocol::Request;
+use skep_provision::takeover::{self, HostSurvey, Plan, Stage, Survey};
+
+use super::run::Run;
+use crate::output::{Line, count, to_stdout};
+use crate::provision::fleet::{self, each, say, tell_all};
+use crate::provision::host::Host;
+
+pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
+    run.flags.check_name(&run.hosts)?;
+    if run.flags.dry_run && run.record.stage != Stage::Returned {
+        println!(
+            "A takeover of these hosts is in the stage {:?}. Without --dry-run the command goes on from there.",
+            run.record.stage
+        );
+        return Ok(());
+    }
+    if run.record.stage == Stage::Pausing {
+        run.unpause().await?;
+    }
+    if run.record.stage == Stage::Returned {
+        check(run).await?;
+        if run.flags.dry_run {
+            return Ok(());
+        }
+        say("First skep is installed, and images and volumes are copied. Docker serves meanwhile.");
+        run.flags.confirm()?;
+        prepare(run).await?;
+        run.flags.confirm().ok().context("Docker goes on serving. The copies stay for the next attempt")?;
+        if let Err(error) = pause(run).await {
+            run.unpause().await?;
+            return Err(error);
+        }
+        run.enter(Stage::Stopping).await?;
+    } else if run.record.stage != Stage::Done {
+        run.read_secrets().await?;
+    }
+
+    let began = (run.record.stage == Stage::Stopping).then(Instant::now);
+    if run.record.stage == Stage::Stopping {
+        say("Stopping Docker");
+        tell_all(&run.hosts, Request::StopDocker).await?;
+        say(&format!("Copied the last changes in {:.1} s", copy_volumes(run, true).await?));
+        run.enter(Stage::Joining).await?;
+    }
+    if run.record.stage == Stage::Joining {
+        say("Starting skep");
+        join(run).await?;
+        run.enter(Stage::Starting).await?;
+    }
+    run.flags.remember(run.manager())?;
+    if run.record.stage == Stage::Starting {
+        say("Starting the services");
+        start(run).await?;
+        run.enter(Stage::Done).await?;
+    }
+    let (switched, verified) = (began.map(|began| began.elapsed()), run.verify().await?);
+    let pause = switched.map(|switched| format!(" The switch took {} s.", (switched + verified).as_secs()));
+    println!("Everything runs on skep, in the swarm {}.{}", run.flags.name, pause.unwrap_or_default());
+    println!(
+        "`skep takeover --back` returns to Docker with the newer data; `skep takeover --finish` gives that way up."
+    );
+    Ok(())
+}
+
+async fn survey(hosts: &[Host], with_sizes: bool) -> anyhow::Result<Survey> {
+    let manager = &hosts[0];
+    let hosts = each(hosts, async |host| {
+        let found: HostSurvey = host.ask(Request::Survey { with_sizes }).await?;
+        let address = text(&found.info["Swarm"]["NodeAddr"]).parse().ok().or(host.facts.addresses.first().copied());
+        let address = address.with_context(|| format!("{} has no IPv4 address", host.facts.destination))?;
+        Ok(HostSurvey { destination: host.facts.destination.clone(), address: address.to_string(), ..found })
+    })
+    .await?;
+    if manager.member().await?.is_none() {
+        return Ok(Survey { hosts, ..Survey::default() });
+    }
+    let mut survey = Survey {
+        swarm: manager.get("/swarm").await?,
+        nodes: manager.list("/nodes").await?,
+        services: manager.list("/services").await?,
+        tasks: manager.list("/tasks").await?,
+        networks: manager.list("/networks").await?,
+        secrets: manager.list("/secrets").await?,
+        configs: manager.list("/configs").await?,
+        hosts,
+    };
+    let ready = BTreeSet::from_iter(
+        survey.nodes.iter().filter(|node| node["Status"]["State"] == "ready").map(|node| text(&node["ID"])),
+    );
+    ensure!(
+        ready == survey.hosts.iter().map(|host| text(&host.info["Swarm"]["NodeID"])).collect(),
+        "the hosts that SSH has reached are not the swarm's ready nodes: check --host"
+    );
+    // The list lacks the swarm's ids of `host` and `bridge`.
+    for attachment in survey.services.iter().flat_map(|service| items(&service["Spec"]["TaskTemplate"]["Networks"])) {
+        if survey.networks.iter().all(|network| network["Id"] != attachment["Target"]) {
+            survey.networks.push(manager.get(&format!("/networks/{}", text(&attachment["Target"]))).await?);
+        }
+    }
+    Ok(survey)
+}
+
+fn addresses(plan: &Plan) -> Vec<Ipv4Addr> {
+    plan.hosts.iter().flat_map(|host| host.address.parse()).collect()
+}
+
+fn ports(plan: &Plan) -> [Port; 5] {
+    network::ports(
+        plan.init["DataPathPort"]
+            .as_u64()
+            .and_then(|port| port.try_into().ok())
+            .filter(|port| *port > 0)
+            .unwrap_or(DATA_PATH_PORT),
+    )
+}
+
+/// Makes the plan and prints it. Fails if anything would not work.
+async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
+    for facts in fleet::facts(&run.hosts) {
+        let host = &facts.destination;
+        ensure!(
+            facts.is_docker_unit_active && !facts.is_skep_enabled,
+            "on {host}, docker.service must run and skep.service must be disabled"
+        );
+        ensure!(
+            facts.program.is_none() || facts.can_provision,
+            "{host} has an older skep: install this version's package there"
+        );
+    }
+    let survey = survey(&run.hosts, true).await?;
+    run.record.plan = takeover::plan(&survey);
+    run.read_secrets().await?;
+    let plan = &run.record.plan;
+    let mut remarks = plan.remarks.clone();
+    fleet::examine(&run.hosts, &mut remarks).await?;
+
+    let is_encrypted = addresses(plan).into_iter().any(is_public)
+        || plan.objects.networks.iter().any(|network| network.request["Options"].get("encrypted").is_some());
+    // Docker's nodes have proved the managers' port.
+    let [_, gossip_tcp, gossip_udp, data_path, tunnel] = ports(plan);
+    let needed = Vec::from_iter([gossip_tcp, gossip_udp, data_path].into_iter().chain(is_encrypted.then_some(tunnel)));
+    remarks.refusals.extend(fleet::closed_ports(&run.hosts, &addresses(plan), &needed).await?);
+
+    let containers = survey.hosts.iter().zip(&plan.hosts).flat_map(|(found, host)| {
+        found.containers.iter().filter(|container| host.containers.iter().any(|own| own == name(container)))
+    });
+    let rehearsal = Request::Rehearse {
+        init: plan.init.clone(),
+        objects: plan.objects.clone(),
+        containers: containers.cloned().collect(),
+    };
+    remarks.refusals.extend(run.manager().ask::<Vec<String>>(rehearsal).await?);
+    print(plan, &remarks.notes);
+    fleet::refuse(&remarks.refusals)
+}
+
+fn print(plan: &Plan, notes: &[String]) {
+    let mut lines = vec![String::new(), "The takeover moves:".to_owned()];
+    let objects = &plan.objects;
+    for (kind, all) in [
+        ("service", &objects.services),
+        ("network", &objects.networks),
+        ("secret", &objects.secrets),
+        ("config", &objects.configs),
+    ] {
+        let names = Vec::from_iter(all.iter().map(|object| name(&object.request)));
+        lines.extend((!all.is_empty()).then(|| format!("  {}: {}", count(all.len(), kind), names.join(", "))));
+    }
+    for host in &plan.hosts {
+        let role = if host.is_manager() { "manager" } else { "worker" };
+        lines.push(format!(
+            "  {} ({role}, {}): {}, and {} MiB in all",
+            host.hostname,
+            host.address,
+            count(host.images.len(), "image"),
+            host.bytes >> 20
+        ));
+        lines.extend(host.volumes.iter().map(|volume| format!("    volume {}", volume.name)));
+        lines.extend(host.containers.iter().map(|container| format!("    container {container}")));
+    }
+    lines.push(
+        "Logs and the history of tasks stay with dockerd. Tasks will see their clients' own addresses.".to_owned(),
+    );
+    to_stdout(&Vec::from_iter(lines.iter().chain(notes).map(|line| Line::text(line))));
+}
+
+/// Returns the seconds that the round took.
+async fn copy_volumes(run: &Run<'_>, is_last: bool) -> anyhow::Result<f64> {
+    let began = Instant::now();
+    each(run.planned(), async |(host, plan)| host.tell(Request::Mirror { pairs: plan.copies(), is_last }).await)
+        .await?;
+    Ok(began.elapsed().as_secs_f64())
+}
+
+async fn prepare(run: &Run<'_>) -> anyhow::Result<()> {
+    fleet::open_firewalls(&run.hosts, &addresses(&run.record.plan), &ports(&run.record.plan), false).await?;
+    each(run.planned(), async |(host, plan)| {
+        if let Some(folder) = host.ask::<Option<String>>(Request::MakeRoom).await? {
+            say(&format!("{}: the data of an earlier skep is now in {folder}", plan.hostname));
+        }
+        host.install().await?;
+        say(&format!("{}: copying {}", plan.hostname, count(plan.images.len(), "image")));
+        host.tell(Request::CopyImages(plan.clone())).await
+    })
+    .await?;
+    say("Copying the volumes");
+    copy_volumes(run, false).await?;
+    let seconds = copy_volumes(run, false).await?.ceil();
+    say(&format!(
+        "Ready. ALL CONTAINERS STOP NOW, for as long as they take to stop and start, and {seconds} s to copy the last changes."
+    ));
+    Ok(())
+}
+
+/// Keeps Docker from moving a task to an empty volume, and plans again for the tasks as they are then.
+async fn pause(run: &mut Run<'_>) -> anyhow::Result<()> {
+    run.enter(Stage::Pausing).await?;
+    for host in run.nodes() {
+        run.manager().update(&format!("/nodes/{}", host.node_id), |spec| spec["Availability"] = "pause".into()).await?;
+    }
+    let (mut plan, shown) = (takeover::plan(&survey(&run.hosts, false).await?), &run.record.plan);
+    let mut is_same = plan.objects == shown.objects && plan.remarks.refusals.is_empty();
+    for (now, then) in plan.hosts.iter_mut().zip(&shown.hosts) {
+        let named = |host: &takeover::HostPlan| {
+            Vec::from_iter(
+                host.volumes.iter().filter(|volume| volume.name.len() != takeover::ANONYMOUS_NAME_BYTES).cloned(),
+            )
+        };
+        is_same &= named(now) == named(then) && now.images == then.images && now.containers == then.containers;
+        if now.node_spec.is_object() {
+            now.node_spec["Availability"] = then.node_spec["Availability"].clone();
+        }
+    }
+    ensure!(is_same, "something has changed since the plan, so Docker goes on serving. Run the command again");
+    run.record.plan = plan;
+    copy_volumes(run, false).await.map(drop)
+}
+
+async fn join(run: &Run<'_>) -> anyhow::Result<()> {
+    each(run.planned(), async |(host, plan)| {
+        host.tell(Request::StartSkep).await?;
+        host.tell(Request::PlaceVolumes(plan.clone())).await
+    })
+    .await?;
+    for (position, (host, plan)) in run.planned().enumerate() {
+        match host.member().await? {
+            None if position == 0 => host.init(&plan.address, run.record.plan.init.clone()).await?,
+            None => host.join(&plan.address, run.manager(), plan.is_manager()).await?,
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
+    let mut node_ids = BTreeMap::new();
+    for (host, plan) in run.planned().filter(|(_, plan)| !plan.node_id.is_empty()) {
+        let id = host.member().await?.context("a host has left the swarm")?.node_id;
+        run.manager().await_node(&id).await?;
+        run.manager().update(&format!("/nodes/{id}"), |spec| spec.clone_from(&plan.node_spec)).await?;
+        node_ids.insert(plan.node_id.clone(), id);
+    }
+    let mut failures: Vec<String> =
+        run.manager().ask(Request::CreateObjects { objects: run.record.plan.objects.clone(), node_ids }).await?;
+    failures.extend(
+        each(run.planned(), async |(host, plan)| host.ask::<Vec<String>>(Request::AdoptContainers(plan.clone())).await)
+            .await?
+            .concat(),
+    );
+    ensure!(failures.is_empty(), "skep has not taken everything:\n  {}", failures.join("\n  "));
+    if run.record.plan.is_locked {
+        run.manager().update("/swarm", |spec| spec["EncryptionConfig"]["AutoLockManagers"] = true.into()).await?;
+        let key: Value = run.manager().get("/swarm/unlockkey").await?;
+        say(&format!(
+            "The managers have a NEW unlock key. Keep the old one for --back. Store this one: {}",
+            text(&key["UnlockKey"])
+        ));
+    }
+    let services = run.manager().list("/services").await?;
+    run.record.specs = services.iter().map(|service| (name(service).to_owned(), service["Spec"].clone())).collect();
+    Ok(())
+}

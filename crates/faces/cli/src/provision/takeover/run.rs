@@ -1,0 +1,100 @@
+//! A takeover under way: its hosts, its record, and the steps of both directions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::ensure;
+use skep_provision::protocol::Request;
+use skep_provision::takeover::{HostPlan, Record, Stage, missing_tasks};
+
+use crate::provision::fleet::{FleetFlags, tell_all};
+use crate::provision::host::{Host, retry};
+
+pub(super) struct Run<'a> {
+    pub(super) flags: &'a FleetFlags,
+    /// In the order of the plan. The first is a manager.
+    pub(super) hosts: Vec<Host>,
+    pub(super) record: Record,
+    pub(super) unlock_key: Option<String>,
+    pub(super) timeout: Duration,
+}
+
+impl Run<'_> {
+    pub(super) fn manager(&self) -> &Host {
+        &self.hosts[0]
+    }
+
+    pub(super) fn planned(&self) -> impl Iterator<Item = (&Host, &HostPlan)> {
+        self.hosts.iter().zip(&self.record.plan.hosts)
+    }
+
+    /// The hosts that are nodes of Docker's swarm: all, or none.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &HostPlan> {
+        self.record.plan.hosts.iter().filter(|host| !host.node_id.is_empty())
+    }
+
+    pub(super) async fn enter(&mut self, stage: Stage) -> anyhow::Result<()> {
+        self.record.stage = stage;
+        self.record.serial += 1;
+        tell_all(&self.hosts, Request::WriteRecord(Box::new(self.record.clone()))).await
+    }
+
+    /// It also proves that the user has the right unlock key, without which Docker would not start again.
+    pub(super) async fn read_secrets(&self) -> anyhow::Result<()> {
+        let Some(first) = self.nodes().next() else { return Ok(()) };
+        self.manager()
+            .tell(Request::ReadSecrets { docker_root: first.docker_root.clone(), unlock_key: self.unlock_key.clone() })
+            .await
+    }
+
+    /// Lets Docker place tasks again.
+    pub(super) async fn unpause(&mut self) -> anyhow::Result<()> {
+        for host in self.nodes() {
+            self.manager()
+                .update(&format!("/nodes/{}", host.node_id), |spec| {
+                    spec["Availability"] = host.node_spec["Availability"].clone()
+                })
+                .await?;
+        }
+        self.enter(Stage::Returned).await
+    }
+
+    /// Waits until as much runs as before, on whichever engine has the hosts. It must last for a moment.
+    pub(super) async fn verify(&self) -> anyhow::Result<Duration> {
+        const LASTING: Duration = Duration::from_secs(3);
+        let began = std::time::Instant::now();
+        retry(self.timeout, async || {
+            let first = self.require_running().await?;
+            let took = began.elapsed();
+            tokio::time::sleep(LASTING).await;
+            ensure!(first.is_subset(&self.require_running().await?), "some containers end soon after their start");
+            Ok(took)
+        })
+        .await
+    }
+
+    /// Returns a mark for each start of a task or container that runs.
+    async fn require_running(&self) -> anyhow::Result<BTreeSet<String>> {
+        let (mut missing, mut starts) = (Vec::new(), BTreeSet::new());
+        if self.nodes().next().is_some() {
+            let tasks = self.manager().list("/tasks").await?;
+            missing = missing_tasks(&self.record.plan, &self.manager().list("/services").await?, &tasks);
+            starts.extend(
+                tasks.iter().filter(|task| task["Status"]["State"] == "running").map(|task| task["ID"].to_string()),
+            );
+        }
+        for (host, plan) in self.planned() {
+            for name in &plan.running {
+                let state = host.get(&format!("/containers/{name}/json")).await?["State"].take();
+                let is_well = state["Status"] == "running"
+                    && (state["Health"].is_null() || state["Health"]["Status"] == "healthy");
+                missing.extend(
+                    (!is_well).then(|| format!("the container {name} on {} is not running and healthy", plan.hostname)),
+                );
+                starts.insert(state["StartedAt"].to_string());
+            }
+        }
+        ensure!(missing.is_empty(), "not everything runs again:\n  {}", missing.join("\n  "));
+        Ok(starts)
+    }
+}

@@ -1,0 +1,89 @@
+//! Tests the ports between hosts before a daemon runs. It watches packets, so it does not matter who has the port.
+
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, connect, send, setsockopt, socket,
+    sockopt,
+};
+use skep_os::locked;
+use skep_provision::network::{Heard, Port};
+
+const ROUNDS: usize = 4;
+const PAUSE: Duration = Duration::from_millis(250);
+const BUFFER_BYTES: usize = 8 << 20;
+
+/// Its threads end when it is dropped.
+#[derive(Default)]
+pub(super) struct Listener(Arc<Mutex<Heard>>);
+
+impl Listener {
+    pub(super) fn start(ports: &[Port], before_firewall: bool) -> anyhow::Result<Self> {
+        let kinds: &[_] = match before_firewall {
+            true => &[(AddressFamily::Packet, SockType::Datagram, SockProtocol::EthIp)],
+            false => &[
+                (AddressFamily::Inet, SockType::Raw, SockProtocol::Tcp),
+                (AddressFamily::Inet, SockType::Raw, SockProtocol::Udp),
+            ],
+        };
+        let listener = Self::default();
+        for (family, kind, protocol) in kinds {
+            let raw = UdpSocket::from(socket(*family, *kind, SockFlag::SOCK_CLOEXEC, *protocol)?);
+            let _ = setsockopt(&raw, sockopt::RcvBufForce, &BUFFER_BYTES);
+            raw.set_read_timeout(Some(PAUSE))?;
+            let (heard, ports) = (Arc::downgrade(&listener.0), ports.to_vec());
+            std::thread::spawn(move || {
+                let mut packet = [0; 64];
+                while heard.strong_count() > 0 {
+                    if let Some(found) = raw.recv(&mut packet).ok().and_then(|length| parse(&packet[..length]))
+                        && ports.contains(&found.1)
+                        && let Some(heard) = heard.upgrade()
+                    {
+                        locked(&heard).insert(found);
+                    }
+                }
+            });
+        }
+        Ok(listener)
+    }
+
+    pub(super) fn heard(self) -> Heard {
+        locked(&self.0).clone()
+    }
+}
+
+/// Returns the sender of an IPv4 packet, and the port that it goes to.
+fn parse(packet: &[u8]) -> Option<(Ipv4Addr, Port)> {
+    let sender = Ipv4Addr::from(*packet.get(12..)?.first_chunk::<4>()?);
+    let number = u16::from_be_bytes(*packet.get(usize::from(packet[0] & 0xf) * 4 + 2..)?.first_chunk()?);
+    match i32::from(packet[9]) {
+        nix::libc::IPPROTO_TCP => Some((sender, Port::Tcp(number))),
+        nix::libc::IPPROTO_UDP => Some((sender, Port::Udp(number))),
+        _ => None,
+    }
+}
+
+/// A packet that cannot be sent will be missing at its receiver.
+pub(super) fn knock(from: Ipv4Addr, to: &[Ipv4Addr], ports: &[Port]) -> anyhow::Result<()> {
+    let address = |host, port| SockaddrIn::from(SocketAddrV4::new(host, port));
+    for _ in 0..ROUNDS {
+        for (host, port) in
+            to.iter().filter(|host| **host != from).flat_map(|host| ports.iter().map(move |port| (*host, *port)))
+        {
+            let (kind, number) = match port {
+                Port::Tcp(number) => (SockType::Stream, number),
+                Port::Udp(number) => (SockType::Datagram, number),
+            };
+            let sender = socket(AddressFamily::Inet, kind, SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC, None)?;
+            // Behind NAT the address is not the host's own.
+            let _ = bind(sender.as_raw_fd(), &address(from, 0));
+            let _ = connect(sender.as_raw_fd(), &address(host, number));
+            let _ = send(sender.as_raw_fd(), &[], MsgFlags::MSG_NOSIGNAL);
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Builds in a swarm whose nodes have different processors. Nothing is emulated: a node of each architecture builds,
+//! and each node is told only its own image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_model::NodeId;
+use skep_model::images::BuildHost;
+use skep_model::node::{BUILDER_LABEL, Node, NodeState, Role, normal_architecture};
+use skep_model::service::ServiceSpec;
+use skep_model::task::{Placement, Task, TaskSpec};
+use skep_store::View;
+
+use crate::fit::fits_service;
+
+/// Chooses a node for each architecture on which these services may run. `asked` is the manager that has the request.
+/// It builds what no ready node may run.
+pub fn build_hosts(view: &View, asked: &NodeId, services: &BTreeMap<String, Placement>) -> Vec<BuildHost> {
+    let architecture = |node: &Node| normal_architecture(&node.description.architecture);
+    let nodes = Vec::from_iter(
+        view.nodes().map(|node| &**node).filter(|node| node.id == *asked || node.status.state == NodeState::Ready),
+    );
+    let mut runners = BTreeSet::new();
+    let mut by_architecture = BTreeMap::<String, BTreeSet<String>>::new();
+    for (name, placement) in services {
+        let mut spec = ServiceSpec::default();
+        spec.task.placement = Some(placement.clone());
+        let fits = fits_service(&spec);
+        let mut fitting = Vec::from_iter(nodes.iter().filter(|node| fits(node)));
+        if fitting.is_empty() {
+            fitting.extend(nodes.iter().find(|node| node.id == *asked));
+        }
+        for node in fitting {
+            runners.insert(&node.id);
+            by_architecture.entry(architecture(node)).or_default().insert(name.clone());
+        }
+    }
+    // A builder sees the sources and decides what the others run, so the most trusted node builds.
+    let rank = |node: &&&Node| {
+        let is_builder = node.spec.labels.get(BUILDER_LABEL).is_some_and(|value| value == "true");
+        (node.id == *asked, is_builder, node.role == Role::Manager, runners.contains(&node.id))
+    };
+    let may_build =
+        |node: &&&Node| node.id == *asked || node.spec.labels.get(BUILDER_LABEL).is_none_or(|value| value != "false");
+    let hosts = by_architecture.into_iter().filter_map(|(wanted, services)| {
+        let builder = nodes.iter().filter(|node| architecture(node) == wanted).filter(may_build).max_by_key(rank)?;
+        let node = (builder.id != *asked).then(|| builder.id.to_string());
+        Some(BuildHost { architecture: wanted, node, hostname: builder.description.hostname.clone(), services })
+    });
+    hosts.collect()
+}
+
+/// The task as its node gets it.
+pub(crate) fn for_its_node(view: &View, task: &Arc<Task>) -> Arc<Task> {
+    let mut task = task.clone();
+    if task.spec.containers().any(|container| container.extras.as_ref().is_some_and(|extras| !extras.builds.is_empty()))
+        && let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id))
+    {
+        let spec = Arc::make_mut(&mut Arc::make_mut(&mut task).spec);
+        for (_, container) in spec.containers_mut() {
+            container.image = container.image_for(&node.description.architecture).to_owned();
+            container.extras.iter_mut().for_each(|extras| extras.builds.clear());
+        }
+    }
+    task
+}
+
+/// Whether `image` is the build of one of the containers for another architecture than the node's.
+pub(crate) fn is_for_others(spec: &TaskSpec, image: &str, node: &Node) -> bool {
+    spec.containers().any(|container| {
+        container.builds().any(|(_, build)| build == image)
+            && container.image_for(&node.description.architecture) != image
+    })
+}

@@ -1,0 +1,171 @@
+//! The facts about a host, and what keeps skep from running there.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::json::{items, text};
+use crate::release::Format;
+
+/// The script whose output [`Facts::parse`] reads.
+pub const PROBE: &str = include_str!("probe.sh");
+/// Room for a package and the program in it.
+const STAGING_BYTES: u64 = 512 << 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rights {
+    Root,
+    Sudo,
+    SudoWithPassword,
+    #[default]
+    None,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Firewall {
+    Ufw,
+    Firewalld,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// `[USER@]HOST[:PORT]`, as the user has named it.
+    pub destination: String,
+    pub hostname: String,
+    /// As `uname -m` has it.
+    pub architecture: String,
+    pub user: String,
+    pub rights: Rights,
+    pub may_use_socket: bool,
+    pub has_systemd: bool,
+    pub format: Format,
+    /// Path of an installed skep.
+    pub program: Option<String>,
+    /// That skep is new enough for this client.
+    pub can_provision: bool,
+    pub is_skep_enabled: bool,
+    /// dockerd runs, or would after a reboot.
+    pub has_dockerd: bool,
+    pub is_docker_unit_active: bool,
+    pub firewall: Option<Firewall>,
+    /// In `/var/lib`.
+    pub free_bytes: u64,
+    /// The one that SSH has reached comes first.
+    pub addresses: Vec<Ipv4Addr>,
+    pub member: Option<Member>,
+}
+
+/// A host's place in a swarm.
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub node_id: String,
+    pub is_manager: bool,
+    pub address: Option<Ipv4Addr>,
+}
+
+impl Member {
+    /// Reads the answer to `GET /info`.
+    pub fn of(info: &Value) -> Option<Self> {
+        let swarm = &info["Swarm"];
+        (!matches!(text(&swarm["LocalNodeState"]), "" | "inactive")).then(|| Self {
+            node_id: text(&swarm["NodeID"]).to_owned(),
+            is_manager: swarm["ControlAvailable"] == true,
+            address: text(&swarm["NodeAddr"]).parse().ok(),
+        })
+    }
+}
+
+/// Sentences for the user. With a refusal, nothing is changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Remarks {
+    pub refusals: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+impl Facts {
+    pub fn parse(destination: &str, output: &str) -> Self {
+        // A login script may print other lines.
+        let pairs = Vec::from_iter(output.lines().filter_map(|line| line.strip_prefix("skep-fact ")?.split_once(' ')));
+        let all = |key: &'static str| pairs.iter().filter(move |pair| pair.0 == key).map(|pair| pair.1);
+        let value = |key| all(key).next().unwrap_or_default();
+        let has = |key, value| pairs.contains(&(key, value));
+        let mut addresses =
+            Vec::from_iter(all("address").filter_map(|network| network.split('/').next()?.parse::<Ipv4Addr>().ok()));
+        addresses.sort_by_key(|address| address.to_string() != value("reached"));
+        Self {
+            destination: destination.to_owned(),
+            hostname: value("hostname").to_owned(),
+            architecture: value("architecture").to_owned(),
+            user: value("user").to_owned(),
+            rights: match value("rights") {
+                "root" => Rights::Root,
+                "sudo" => Rights::Sudo,
+                "password" => Rights::SudoWithPassword,
+                _ => Rights::None,
+            },
+            may_use_socket: has("rights", "root") || has("group", "docker"),
+            has_systemd: has("system", "Linux") && has("init", "systemd"),
+            format: match value("packages") {
+                "deb" => Format::Deb,
+                "rpm" => Format::Rpm,
+                _ => Format::Tar,
+            },
+            program: all("program").next().map(str::to_owned),
+            can_provision: has("can", "provision"),
+            is_skep_enabled: has("enabled", "skep"),
+            has_dockerd: has("running", "dockerd")
+                || has("active", "docker")
+                || (has("enabled", "docker") && !has("enabled", "skep")),
+            is_docker_unit_active: has("active", "docker"),
+            firewall: match value("firewall") {
+                "ufw" => Some(Firewall::Ufw),
+                "firewalld" => Some(Firewall::Firewalld),
+                _ => None,
+            },
+            free_bytes: value("free").parse::<u64>().map_or(u64::MAX, |kib| kib.saturating_mul(1024)),
+            addresses,
+            member: None,
+        }
+    }
+
+    /// The reason why skep's program cannot even examine the host.
+    pub fn obstacle(&self) -> Option<String> {
+        if !self.has_systemd {
+            Some("it does not run Linux with systemd: install skep there by hand".to_owned())
+        } else if !matches!(self.architecture.as_str(), "x86_64" | "aarch64") {
+            Some(format!("its processor is {}, and skep needs x86_64 or aarch64", self.architecture))
+        } else if self.rights == Rights::None {
+            Some(format!("{} is not root and has no sudo: name root@HOST instead", self.user))
+        } else if !self.can_provision && self.free_bytes < STAGING_BYTES {
+            Some(format!("its disk is full: /var/lib has {} MiB left. Free at least 2 GiB", self.free_bytes >> 20))
+        } else {
+            None
+        }
+    }
+
+    /// Sorts the findings of `skep doctor` on this host. One that is in a swarm already must not keep others out.
+    pub fn judge(&self, findings: &Value, remarks: &mut Remarks) {
+        for finding in items(findings).iter().filter(|finding| finding["State"] != "ok") {
+            let check = text(&finding["Check"]);
+            if check == "other engines" || (check == "ports of a swarm" && self.has_dockerd) {
+                continue;
+            }
+            let is_fatal =
+                finding["State"] == "fails" && self.member.is_none() && !matches!(check, "DNS" | "certificates");
+            let list = if is_fatal { &mut remarks.refusals } else { &mut remarks.notes };
+            list.push(format!(
+                "{}: {check}: {} ({})",
+                self.destination,
+                text(&finding["Says"]),
+                text(&finding["Advice"])
+            ));
+        }
+    }
+}
+
+/// Makes one word of a text, for a shell.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

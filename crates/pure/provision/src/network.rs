@@ -1,0 +1,150 @@
+//! The addresses and ports by which hosts reach each other.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use serde::{Deserialize, Serialize};
+use skep_model::encryption::is_public;
+
+use crate::host::{Facts, Firewall};
+
+pub const DATA_PATH_PORT: u16 = 4789;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Port {
+    Tcp(u16),
+    Udp(u16),
+}
+
+impl Port {
+    fn parts(self) -> (u16, &'static str) {
+        match self {
+            Self::Tcp(number) => (number, "tcp"),
+            Self::Udp(number) => (number, "udp"),
+        }
+    }
+}
+
+/// The packets that a host has got: their senders, and its own ports.
+pub type Heard = BTreeSet<(Ipv4Addr, Port)>;
+
+/// All ports of a swarm. The last one is that of encrypted traffic.
+pub fn ports(data_path: u16) -> [Port; 5] {
+    [Port::Tcp(2377), Port::Tcp(7946), Port::Udp(7946), Port::Udp(data_path), Port::Udp(data_path.saturating_add(1))]
+}
+
+/// Returns the choices to try, best first. Each has an address for every host, and members keep theirs.
+pub fn choices(hosts: &[&Facts], subnet: Option<Ipv4Net>) -> Vec<Vec<Ipv4Addr>> {
+    let choose = |pick: &dyn Fn(&Facts) -> Option<Ipv4Addr>| -> Option<Vec<Ipv4Addr>> {
+        hosts.iter().map(|host| host.member.as_ref().and_then(|member| member.address).or_else(|| pick(host))).collect()
+    };
+    let mut choices = Vec::new();
+    if let Some(subnet) = subnet {
+        choices.extend(choose(&|host| host.addresses.iter().copied().find(|address| subnet.contains(address))));
+    } else {
+        // A private network is cheaper and faster. Its addresses are those that share the longest prefix.
+        for anchor in hosts.iter().take(1).flat_map(|first| &first.addresses).filter(|address| !is_public(**address)) {
+            let distance = |address: &Ipv4Addr| address.to_bits() ^ anchor.to_bits();
+            choices.extend(choose(&|host| {
+                host.addresses.iter().copied().filter(|address| !is_public(*address)).min_by_key(distance)
+            }));
+        }
+        choices.extend(choose(&|host| {
+            // Behind a provider's NAT the host does not know its public address.
+            let named = host.destination.rsplit('@').next().and_then(|name| name.parse().ok());
+            host.addresses.iter().copied().chain(named).min_by_key(|address| !is_public(*address))
+        }));
+    }
+    choices.dedup();
+    choices.retain(|choice| BTreeSet::from_iter(choice).len() == hosts.len());
+    choices
+}
+
+/// Returns a sentence for each pair of hosts between which a port is closed.
+pub fn closed(hosts: &[&Facts], addresses: &[Ipv4Addr], heard: &[Heard], ports: &[Port]) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for ((host, own), heard) in hosts.iter().zip(addresses).zip(heard) {
+        for sender in addresses.iter().filter(|sender| *sender != own) {
+            let missed = ports.iter().filter(|port| !heard.contains(&(*sender, **port))).map(|port| port.parts());
+            let missed = Vec::from_iter(missed.map(|(number, protocol)| format!("{number}/{protocol}"))).join(", ");
+            if !missed.is_empty() {
+                sentences.push(format!(
+                    "{}: closed from {sender} to {own}: {missed}. Open that in your provider's firewall or the host's",
+                    host.destination
+                ));
+            }
+        }
+    }
+    sentences
+}
+
+impl Firewall {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ufw => "ufw",
+            Self::Firewalld => "firewalld",
+        }
+    }
+
+    /// Returns a script that opens `ports` to the peers, and perhaps the proxy's to everybody. It can be repeated.
+    pub fn opening(self, peers: &[Ipv4Addr], ports: &[Port], with_web: bool) -> String {
+        let mut rules = Vec::new();
+        match self {
+            Self::Ufw => {
+                for protocol in ["tcp", "udp"] {
+                    let numbers = ports.iter().map(|port| port.parts()).filter(|port| port.1 == protocol);
+                    let numbers = Vec::from_iter(numbers.map(|port| port.0.to_string())).join(",");
+                    rules.extend(peers.iter().map(|peer| {
+                        format!("ufw allow from {peer} to any port {numbers} proto {protocol} comment skep")
+                    }));
+                }
+                rules.extend(with_web.then(|| "ufw allow 80,443/tcp comment skep".to_owned()));
+                rules.join("\n")
+            }
+            Self::Firewalld => {
+                for (number, protocol) in ports.iter().map(|port| port.parts()) {
+                    let rule = |peer| {
+                        format!("rule family=ipv4 source address={peer} port port={number} protocol={protocol} accept")
+                    };
+                    rules.extend(peers.iter().map(|peer| format!("--add-rich-rule='{}'", rule(peer))));
+                }
+                rules.extend(with_web.then(|| "--add-port=80/tcp --add-port=443/tcp".to_owned()));
+                if rules.is_empty() {
+                    String::new()
+                } else {
+                    format!("firewall-cmd {0}\nfirewall-cmd --permanent {0}", rules.join(" "))
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(hosts: &[(&str, &str)]) -> String {
+        let facts = Vec::from_iter(hosts.iter().map(|(destination, addresses)| Facts {
+            destination: destination.to_string(),
+            addresses: addresses.split(' ').flat_map(str::parse).collect(),
+            ..Facts::default()
+        }));
+        format!("{:?}", choices(&Vec::from_iter(&facts), None))
+    }
+
+    #[test]
+    fn a_private_network_is_tried_before_the_public_one() {
+        let hosts = [("a", "203.0.113.1 10.1.0.1"), ("b", "203.0.113.2 192.168.0.2 10.1.0.2")];
+        assert_eq!(chosen(&hosts), "[[10.1.0.1, 10.1.0.2], [203.0.113.1, 203.0.113.2]]");
+    }
+
+    #[test]
+    fn no_two_hosts_get_one_address() {
+        assert_eq!(
+            chosen(&[("root@203.0.113.1", "10.0.0.4"), ("root@203.0.113.2", "10.0.0.4")]),
+            "[[203.0.113.1, 203.0.113.2]]"
+        );
+        assert_eq!(chosen(&[("a", "10.0.0.4"), ("alias-of-a", "10.0.0.4")]), "[]");
+    }
+}

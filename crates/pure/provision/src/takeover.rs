@@ -1,0 +1,17 @@
+//! The plan of `skep takeover`: a survey of a running Docker Swarm goes in, the requests that make the same in skep come
+//! out.
+
+mod back;
+mod plan;
+mod services;
+#[cfg(test)]
+mod tests;
+mod types;
+mod volumes;
+
+pub use self::back::{changed_services, transfers, transfers_before_start};
+pub use self::plan::{missing_tasks, plan};
+pub use self::services::ANONYMOUS_NAME_BYTES;
+pub use self::types::{
+    HostPlan, HostSurvey, Object, Objects, Place, Plan, Record, Stage, Survey, Transfer, VolumePlan,
+};

@@ -1,0 +1,176 @@
+//! Puts the plan together, and has its parts that concern neither volumes nor services.
+
+use serde_json::{Value, json};
+
+use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
+use super::{services, volumes};
+use crate::json::{items, name, pick, remove, text};
+
+/// The room that stays free after the copies.
+const SPARE_BYTES: u64 = 1 << 30;
+
+pub fn plan(survey: &Survey) -> Plan {
+    let mut init = pick(&survey.swarm, &["DefaultAddrPool", "SubnetSize", "DataPathPort"]);
+    init["Spec"] = pick(&survey.swarm["Spec"], &["Labels", "Orchestration", "TaskDefaults"]);
+    let is_locked = survey.swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true;
+    let hosts = survey.hosts.iter().map(|host| host_plan(survey, host)).collect();
+    let mut plan = Plan { init, is_locked, hosts, ..Plan::default() };
+
+    let with_spec = |object: &Value| Object { id: text(&object["ID"]).to_owned(), request: object["Spec"].clone() };
+    plan.objects.secrets = survey.secrets.iter().map(with_spec).collect();
+    plan.objects.configs = survey.configs.iter().map(with_spec).collect();
+    plan.objects.networks = survey.networks.iter().filter(|network| network["Scope"] == "swarm").map(network).collect();
+    plan.objects.networks.sort_by_key(|network| (network.request["Ingress"] != true, network.id.clone()));
+    for secret in survey.secrets.iter().filter(|secret| secret["Spec"]["Driver"].is_object()) {
+        plan.remarks
+            .refusals
+            .push(format!("secret {}: its value is with a driver. Replace it by a plain secret", name(secret)));
+    }
+    if !items(&survey.swarm["Spec"]["CAConfig"]["ExternalCAs"]).is_empty() {
+        plan.remarks
+            .notes
+            .push("The new swarm signs its nodes' certificates itself, without the external CA.".to_owned());
+    }
+
+    let per_host = volumes::choose(survey, &mut plan);
+    services::add_all(survey, &per_host, &mut plan);
+    for (position, host) in survey.hosts.iter().enumerate() {
+        add_containers(host, position, &mut plan);
+        refuse_plugins(survey, host, &mut plan);
+        add_images(survey, host, &mut plan.hosts[position]);
+        let own = &mut plan.hosts[position];
+        own.bytes += own.volumes.iter().filter_map(|volume| host.filled.get(volume.source.as_ref()?)).sum::<u64>();
+        if own.bytes + SPARE_BYTES > host.free_bytes {
+            plan.remarks.refusals.push(format!("{}: the copies need {} MiB, and {} has {}. Free some, or name another data-root in /etc/skep/daemon.json",
+own.hostname, (own.bytes + SPARE_BYTES) >> 20, host.skep_root, host.free_bytes >> 20));
+        }
+    }
+    plan
+}
+
+fn host_plan(survey: &Survey, host: &HostSurvey) -> HostPlan {
+    let node_id = text(&host.info["Swarm"]["NodeID"]).to_owned();
+    HostPlan {
+        destination: host.destination.clone(),
+        hostname: text(&host.info["Name"]).to_owned(),
+        address: host.address.clone(),
+        node_spec: survey
+            .nodes
+            .iter()
+            .find(|node| node["ID"] == node_id)
+            .map(|node| node["Spec"].clone())
+            .unwrap_or_default(),
+        node_id,
+        docker_root: text(&host.info["DockerRootDir"]).to_owned(),
+        ..HostPlan::default()
+    }
+}
+
+fn network(network: &Value) -> Object {
+    let mut request = pick(
+        network,
+        &[
+            "Name",
+            "Driver",
+            "Scope",
+            "Internal",
+            "Attachable",
+            "Ingress",
+            "Labels",
+            "Options",
+            "EnableIPv6",
+            "ConfigFrom",
+            "IPAM",
+        ],
+    );
+    remove(&mut request["Options"], "com.docker.network.driver.overlay.vxlanid_list");
+    if !text(&network["ConfigFrom"]["Network"]).is_empty() {
+        request = pick(&request, &["Name", "Driver", "Scope", "Attachable", "ConfigFrom"]);
+    }
+    Object { id: text(&network["Id"]).to_owned(), request }
+}
+
+fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
+    let Plan { hosts, remarks, .. } = plan;
+    let own = &mut hosts[position];
+    let mut plain = Vec::from_iter(host.containers.iter().filter(|container| volumes::service_of(container).is_none()));
+    plain.sort_by_key(|container| text(&container["Created"]));
+    for container in plain {
+        let subject = format!("container {} on {}", name(container), own.hostname);
+        let left =
+            volumes::mounted(container).map(name).find(|volume| own.volumes.iter().all(|kept| kept.name != *volume));
+        if container["HostConfig"]["AutoRemove"] == true {
+            remarks.refusals.push(format!("{subject}: it has --rm, so dockerd deletes it when it stops. End it first"));
+        } else if let Some(volume) = left {
+            remarks.notes.push(format!("The {subject} stays behind, with its copy of the volume {volume}."));
+        } else {
+            own.containers.push(name(container).to_owned());
+            own.running.extend(volumes::runs(container).then(|| name(container).to_owned()));
+        }
+    }
+}
+
+/// skep runs no plugin images.
+fn refuse_plugins(survey: &Survey, host: &HostSurvey, plan: &mut Plan) {
+    let hostname = text(&host.info["Name"]);
+    let plain = host.containers.iter().filter(|container| volumes::service_of(container).is_none());
+    let drivers = host
+        .volumes
+        .iter()
+        .map(|volume| ("volume", volume, &volume["Driver"]))
+        .chain(plain.map(|container| ("container", container, &container["HostConfig"]["LogConfig"]["Type"])))
+        .chain(
+            survey
+                .services
+                .iter()
+                .map(|service| ("service", service, &service["Spec"]["TaskTemplate"]["LogDriver"]["Name"])),
+        )
+        .chain(survey.networks.iter().map(|network| ("network", network, &network["Driver"])));
+    for (kind, object, driver) in drivers {
+        let driver = text(driver).trim_end_matches(":latest");
+        if host.plugins.iter().any(|plugin| name(plugin).trim_end_matches(":latest") == driver) {
+            plan.remarks.refusals.push(format!("{kind} {} on {hostname}: it needs the plugin {driver}, and skep runs no plugin images. Use another driver", name(object)));
+        }
+    }
+    if items(&host.info["SecurityOptions"]).contains(&json!("name=userns")) {
+        plan.remarks.refusals.push(format!(
+            "{hostname}: dockerd has userns-remap, so the files of its volumes have other owners than skep needs"
+        ));
+    }
+}
+
+/// Takes the images in use, and the named ones that no registry has.
+fn add_images(survey: &Survey, host: &HostSurvey, own: &mut HostPlan) {
+    let of_services = Vec::from_iter(
+        survey.services.iter().map(|service| text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])),
+    );
+    let users = Vec::from_iter(
+        host.containers.iter().filter(|container| volumes::runs(container) || volumes::service_of(container).is_none()),
+    );
+    for image in &host.images {
+        let names = items(&image["RepoTags"]).iter().chain(items(&image["RepoDigests"])).map(text);
+        let names = Vec::from_iter(names.filter(|name| !name.starts_with("<none>")).map(str::to_owned));
+        let is_named =
+            |name: &String| of_services.iter().any(|used| used.rsplit('@').next() == name.rsplit('@').next());
+        let is_only_here = !names.is_empty() && items(&image["RepoDigests"]).is_empty();
+        if is_only_here || names.iter().any(is_named) || users.iter().any(|container| container["Image"] == image["Id"])
+        {
+            own.bytes += image["Size"].as_u64().unwrap_or(0);
+            own.images.insert(text(&image["Id"]).to_owned(), names);
+        }
+    }
+}
+
+/// Returns a sentence for each service that has fewer running tasks than before the takeover.
+pub fn missing_tasks(plan: &Plan, now: &[Value], tasks: &[Value]) -> Vec<String> {
+    let lack = |(service, before): (&String, &usize)| {
+        let found = now.iter().find(|found| name(found) == service).unwrap_or(&Value::Null);
+        let running = services::running_tasks(found, tasks);
+        let errors = tasks.iter().filter(|task| task["ServiceID"] == found["ID"] && task["Status"]["Err"].is_string());
+        let error = errors
+            .max_by_key(|task| text(&task["UpdatedAt"]))
+            .map(|task| format!(": {}", text(&task["Status"]["Err"])));
+        (running < *before).then(|| format!("{service} runs {running} of {before} tasks{}", error.unwrap_or_default()))
+    };
+    plan.running.iter().filter_map(lack).collect()
+}

@@ -1,0 +1,201 @@
+//! Each service's spec for skep, and for the way back. A spec changes only where its data or its ports need that.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use skep_model::service::JOB_COMPLETED_LABEL;
+use skep_model::storage::{is_system_path, is_within};
+
+use super::types::{Object, Plan, Survey};
+use super::volumes;
+use crate::json::{items, name, push, text};
+
+pub const ANONYMOUS_NAME_BYTES: usize = 64;
+
+pub(super) fn running_tasks(service: &Value, tasks: &[Value]) -> usize {
+    let own = tasks.iter().filter(|task| task["ServiceID"] == service["ID"]);
+    own.filter(|task| {
+        task["Status"]["State"] == "running" && task["DesiredState"] != "shutdown" && task["DesiredState"] != "remove"
+    })
+    .count()
+}
+
+struct Draft<'a> {
+    survey: &'a Survey,
+    service: &'a Value,
+    /// Its running containers, each with the position of its host.
+    containers: Vec<(usize, &'a Value)>,
+    hosts: BTreeSet<usize>,
+    spec: Value,
+    plan: &'a mut Plan,
+}
+
+pub(super) fn add_all(survey: &Survey, per_host: &BTreeSet<&str>, plan: &mut Plan) {
+    let mut services = Vec::from_iter(&survey.services);
+    // A Traefik must have its ports before the labels of other services start skep's own proxy.
+    services.sort_by_key(|service| {
+        (
+            items(&service["Endpoint"]["Ports"]).is_empty(),
+            !service["Spec"]["TaskTemplate"].to_string().contains("traefik"),
+            name(service),
+        )
+    });
+    for service in services {
+        let containers = Vec::from_iter(
+            volumes::running(survey).filter(|(_, container)| volumes::service_of(container) == service["ID"].as_str()),
+        );
+        let hosts = containers.iter().map(|(position, _)| *position).collect();
+        let mut draft = Draft { survey, service, containers, hosts, spec: service["Spec"].clone(), plan };
+        draft.check();
+        draft.keep_ports();
+        draft.name_anonymous_volumes();
+        if service["Spec"]["Mode"]["Replicated"].is_object() {
+            draft.keep_with_data(per_host);
+        }
+        if service["JobStatus"].is_object() {
+            draft.spec["Labels"][JOB_COMPLETED_LABEL] = "true".into();
+        }
+        let request = draft.spec;
+        plan.objects.services.push(Object { id: text(&service["ID"]).to_owned(), request });
+        plan.running.insert(name(service).to_owned(), running_tasks(service, &survey.tasks));
+    }
+}
+
+impl<'a> Draft<'a> {
+    fn mounts(&self) -> &'a [Value] {
+        items(&self.service["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"])
+    }
+
+    fn note(&mut self, text: &str) {
+        self.plan.remarks.notes.push(format!("The service {} {text}.", name(self.service)));
+    }
+
+    fn check(&mut self) {
+        let sources = Vec::from_iter(self.mounts().iter().map(|mount| text(&mount["Source"])));
+        let is_updating = matches!(text(&self.service["UpdateStatus"]["State"]), "updating" | "rollback_started");
+        let refusals = [
+            (
+                self.service["JobStatus"].is_object() && !self.containers.is_empty(),
+                "the job is running. Wait for its end",
+            ),
+            (is_updating && !self.containers.is_empty(), "it is being updated. Wait for the end"),
+            (
+                sources
+                    .iter()
+                    .any(|source| [".ID", ".Task.Name"].iter().any(|id| source.contains("{{") && source.contains(id))),
+                "a mount's name has an id, and ids change. Name it by {{.Task.Slot}} or {{.Node.Hostname}}",
+            ),
+        ];
+        let refusals = refusals.iter().filter(|(applies, _)| *applies);
+        self.plan
+            .remarks
+            .refusals
+            .extend(refusals.map(|(_, reason)| format!("service {}: {reason}", name(self.service))));
+        if self.plan.hosts.iter().any(|host| sources.iter().any(|source| is_within(source, &host.docker_root))) {
+            self.note("mounts dockerd's files, which no longer change: point it to skep's data root afterwards");
+        }
+        if self.service["UpdateStatus"]["State"] == "paused" {
+            self.note("has an update that has failed. All of its tasks start with that new spec");
+        }
+    }
+
+    /// Docker has the ports that it chose only beside the spec.
+    fn keep_ports(&mut self) {
+        let is_chosen = |port: &Value| port["PublishedPort"].is_null() && port["PublishMode"] != "host";
+        if items(&self.service["Spec"]["EndpointSpec"]["Ports"]).iter().any(is_chosen) {
+            self.spec["EndpointSpec"]["Ports"] = self.service["Endpoint"]["Ports"].clone();
+        }
+    }
+
+    /// A new task gets new anonymous volumes, so a database without a named one would start empty.
+    fn name_anonymous_volumes(&mut self) {
+        let Some(&(position, container)) = self.containers.first() else { return };
+        let mut mounts = Vec::from_iter(volumes::mounted(container));
+        mounts.sort_by_key(|mount| text(&mount["Destination"]));
+        for mount in mounts {
+            let (old, target) = (name(mount), text(&mount["Destination"]));
+            let is_named = self.mounts().iter().any(|given| given["Source"] == old);
+            if old.len() != ANONYMOUS_NAME_BYTES || is_named || !self.survey.hosts[position].filled.contains_key(old) {
+                continue;
+            }
+            if self.service["Spec"]["Mode"]["Replicated"]["Replicas"] != 1 {
+                self.note(&format!("starts with empty anonymous volumes at {target}, as after any restart. The old ones are copied, and unused"));
+                continue;
+            }
+            let new = format!("{}_{old:.12}", name(self.service));
+            for volume in self.plan.hosts[position].volumes.iter_mut().filter(|volume| volume.name == old) {
+                (volume.name, volume.request) = (new.clone(), json!({ "Name": new }));
+            }
+            let list = &mut self.spec["TaskTemplate"]["ContainerSpec"]["Mounts"];
+            *list = items(list).iter().filter(|given| given["Target"] != target).cloned().collect();
+            push(list, json!({ "Type": "volume", "Source": new, "Target": target }));
+            self.note(&format!(
+                "has data in an anonymous volume at {target}. It gets the volume {new} there: add that to your file"
+            ));
+        }
+    }
+
+    fn keep_with_data(&mut self, per_host: &BTreeSet<&str>) {
+        let mounts = self.spec.pointer("/TaskTemplate/ContainerSpec/Mounts").map(items).unwrap_or_default().to_vec();
+        let written = Vec::from_iter(
+            mounts.iter().filter(|mount| mount["ReadOnly"] != true && !text(&mount["Source"]).is_empty()),
+        );
+        let is_folder = |mount: &&Value| match text(&mount["Type"]) {
+            "volume" => text(&mount["VolumeOptions"]["DriverConfig"]["Options"]["o"]).contains("bind"),
+            _ => !is_system_path(text(&mount["Source"])),
+        };
+        let is_volume =
+            |mount: &&Value| mount["Type"] == "volume" && mount["VolumeOptions"]["DriverConfig"]["Options"].is_null();
+        let pinned = self.pinned();
+        // skep keeps a task with a volume that has one home. For other data the spec must say it.
+        if pinned != self.spec
+            && written.iter().any(|mount| is_folder(mount) || per_host.contains(text(&mount["Source"])))
+        {
+            self.spec = pinned.clone();
+            self.note("writes to data that is on its present hosts, and gets a constraint for them");
+        }
+        if !self.containers.is_empty() {
+            let request = if written.iter().any(is_volume) { pinned } else { self.spec.clone() };
+            self.plan.specs_for_return.push(Object { id: text(&self.service["ID"]).to_owned(), request });
+        }
+        let is_shared = |mount: &&Value| is_volume(mount) && !text(&mount["Source"]).contains("{{");
+        if self.containers.len() > 1 && self.hosts.len() == 1 && written.iter().any(is_shared) {
+            self.spec["Labels"]["skep.volume.replicas"] = "together".into();
+        }
+        for slot in written.iter().filter(|mount| text(&mount["Source"]).contains(".Task.Slot")) {
+            for (position, container) in &self.containers {
+                let used = volumes::mounted(container).find(|mount| mount["Destination"] == slot["Target"]).map(name);
+                for volume in self.plan.hosts[*position].volumes.iter_mut().filter(|volume| used == Some(&volume.name))
+                {
+                    volume.also_returns_to.clone_from(&self.hosts);
+                }
+            }
+        }
+    }
+
+    /// The spec with constraints for the hosts on which it runs now.
+    fn pinned(&self) -> Value {
+        let mut spec = self.spec.clone();
+        let names_node = |constraint: &Value| {
+            ["node.id==", "node.hostname=="].iter().any(|key| text(constraint).replace(' ', "").starts_with(key))
+        };
+        if self.hosts.is_empty()
+            || self.hosts.len() == self.plan.hosts.len()
+            || items(&spec["TaskTemplate"]["Placement"]["Constraints"]).iter().any(names_node)
+        {
+            return spec;
+        }
+        for (position, host) in self.plan.hosts.iter().enumerate() {
+            let operator = match (self.hosts.len(), self.hosts.contains(&position)) {
+                (1, true) => "==",
+                (2.., false) => "!=",
+                _ => continue,
+            };
+            push(
+                &mut spec["TaskTemplate"]["Placement"]["Constraints"],
+                format!("node.id {operator} {}", host.node_id).into(),
+            );
+        }
+        spec
+    }
+}

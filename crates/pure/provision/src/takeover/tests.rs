@@ -1,0 +1,75 @@
+//! Plans for swarms that the end-to-end tests do not build.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Three hosts with data in the volume `data`, whose service runs on the hosts in `running`.
+fn swarm(running: &[usize]) -> Survey {
+    let host = |position: usize| HostSurvey {
+        info: json!({ "Name": format!("host{position}"), "DockerRootDir": "/docker", "Swarm": { "NodeID": format!("id{position}") } }),
+        volumes: vec![json!({ "Name": "data", "Driver": "local" })],
+        filled: [("data".to_owned(), 1)].into(),
+        containers: vec![json!({
+            "Config": { "Labels": { "com.docker.swarm.service.id": "db" } },
+            "State": { "Running": running.contains(&position) },
+            "Mounts": [{ "Type": "volume", "Name": "data", "RW": true }],
+        })],
+        free_bytes: u64::MAX,
+        ..HostSurvey::default()
+    };
+    let template = json!({ "ContainerSpec": { "Mounts": [{ "Type": "volume", "Source": "data" }] } });
+    let spec =
+        json!({ "Name": "db", "Mode": { "Replicated": { "Replicas": running.len() } }, "TaskTemplate": template });
+    Survey {
+        hosts: (0..3).map(host).collect(),
+        services: vec![json!({ "ID": "db", "Spec": spec })],
+        ..Survey::default()
+    }
+}
+
+fn copies(plan: &Plan) -> Vec<usize> {
+    plan.hosts.iter().map(|host| host.volumes.len()).collect()
+}
+
+fn constraints(service: &Object) -> &Value {
+    &service.request["TaskTemplate"]["Placement"]["Constraints"]
+}
+
+#[test]
+fn only_a_running_task_makes_other_copies_outdated() {
+    assert_eq!(copies(&plan(&swarm(&[1]))), [0, 1, 0]);
+    assert_eq!(copies(&plan(&swarm(&[]))), [1, 1, 1]);
+}
+
+#[test]
+fn a_service_is_pinned_wherever_nothing_else_keeps_it_with_its_data() {
+    let single = plan(&swarm(&[1]));
+    assert_eq!(single.objects.services[0].request, swarm(&[1]).services[0]["Spec"]);
+    assert_eq!(constraints(&single.specs_for_return[0]), &json!(["node.id == id1"]));
+    assert_eq!(constraints(&plan(&swarm(&[0, 2])).objects.services[0]), &json!(["node.id != id1"]));
+}
+
+#[test]
+fn plugins_userns_remap_and_a_full_disk_are_refused_by_name() {
+    let mut survey = swarm(&[0]);
+    survey.services[0]["Spec"]["TaskTemplate"]["LogDriver"] = json!({ "Name": "loki" });
+    survey.hosts[0].plugins = vec![json!({ "Name": "loki:latest" }), json!({ "Name": "sshfs:latest" })];
+    survey.hosts[0].volumes.push(json!({ "Name": "far", "Driver": "sshfs:latest" }));
+    survey.hosts[1].info["SecurityOptions"] = json!(["name=userns"]);
+    survey.hosts[2].free_bytes = 0;
+    let refusals = plan(&survey).remarks.refusals.join("\n");
+    for part in ["volume far on host0", "the plugin loki", "host1: dockerd has userns-remap", "host2: the copies need"]
+    {
+        assert!(refusals.contains(part), "{refusals}");
+    }
+}
+
+#[test]
+fn a_moved_volume_returns_only_if_its_home_is_known() {
+    let plan = plan(&swarm(&[1]));
+    let held = [[].into(), ["data".to_owned()].into(), ["data".to_owned()].into()];
+    assert!(transfers(&plan, &held, None).is_err());
+    let found = transfers(&plan, &held, Some(&[("data".to_owned(), 2)].into())).unwrap();
+    assert_eq!(Vec::from_iter(found.iter().map(|transfer| (transfer.from, transfer.to))), [(2, 1)]);
+}

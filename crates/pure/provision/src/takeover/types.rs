@@ -1,0 +1,183 @@
+//! What a takeover reads, plans and remembers. A `Value` is an object of Docker's API.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::host::Remarks;
+
+#[derive(Clone, Default)]
+pub struct Survey {
+    /// Null for a host outside a swarm.
+    pub swarm: Value,
+    pub nodes: Vec<Value>,
+    pub services: Vec<Value>,
+    pub tasks: Vec<Value>,
+    pub networks: Vec<Value>,
+    pub secrets: Vec<Value>,
+    pub configs: Vec<Value>,
+    /// The first is the manager that the user has named.
+    pub hosts: Vec<HostSurvey>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostSurvey {
+    pub destination: String,
+    pub address: String,
+    pub info: Value,
+    /// Inspections, also of tasks.
+    pub containers: Vec<Value>,
+    pub volumes: Vec<Value>,
+    pub images: Vec<Value>,
+    pub plugins: Vec<Value>,
+    /// The local volumes that have files, with their bytes on disk if those were asked for.
+    pub filled: BTreeMap<String, u64>,
+    pub skep_root: String,
+    /// It includes the room of copies that an earlier attempt has made.
+    pub free_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    /// The body of `POST /swarm/init`, without addresses.
+    pub init: Value,
+    pub is_locked: bool,
+    pub hosts: Vec<HostPlan>,
+    pub objects: Objects,
+    /// The number of running tasks, by the service's name.
+    pub running: BTreeMap<String, usize>,
+    /// The specs with which dockerd starts the replicated services again, each where its data is.
+    pub specs_for_return: Vec<Object>,
+    pub remarks: Remarks,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostPlan {
+    pub destination: String,
+    pub hostname: String,
+    pub address: String,
+    /// Empty outside a swarm.
+    pub node_id: String,
+    pub node_spec: Value,
+    pub docker_root: String,
+    pub volumes: Vec<VolumePlan>,
+    /// The names of each image, by its id.
+    pub images: BTreeMap<String, Vec<String>>,
+    /// Names of the plain containers, oldest first, and of those that run.
+    pub containers: Vec<String>,
+    pub running: Vec<String>,
+    /// The room that volumes and images need.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumePlan {
+    pub name: String,
+    /// The volume of dockerd whose files it gets. `None` if they are on a device or a server.
+    pub source: Option<String>,
+    pub request: Value,
+    /// Other hosts on which Docker may start its task after a return, since it cannot pin one slot.
+    pub also_returns_to: BTreeSet<usize>,
+}
+
+/// A swarm's object: its id in Docker, and the request that creates it. That still has Docker's ids of other objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Object {
+    pub id: String,
+    pub request: Value,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Objects {
+    pub networks: Vec<Object>,
+    pub secrets: Vec<Object>,
+    pub configs: Vec<Object>,
+    pub services: Vec<Object>,
+}
+
+/// A folder with a volume's files on a host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Place {
+    Docker {
+        root: String,
+        volume: String,
+    },
+    /// A copy on its way to skep.
+    Arriving(String),
+    Skep(String),
+    /// A copy on its way back.
+    Returning {
+        root: String,
+        volume: String,
+    },
+}
+
+/// A volume on its way back. The numbers are positions among the plan's hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    pub volume: String,
+    pub from: usize,
+    pub source: Place,
+    pub to: usize,
+}
+
+/// The work that has begun. It is on every host's disk before any of it is done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// Docker still serves, but moves no task.
+    Pausing,
+    /// dockerd stops, and the volumes get their last round.
+    Stopping,
+    /// The copies are whole. skep starts, and the hosts join.
+    Joining,
+    /// Containers start in skep. From here on it has the newer data.
+    Starting,
+    Done,
+    Finished,
+    /// skep stops, and these volumes are copied back.
+    Returning(Vec<Transfer>),
+    /// Those copies are whole, and replace dockerd's.
+    PuttingBack(Vec<Transfer>),
+    /// dockerd starts. From here on it has the newer data again.
+    Resuming,
+    Returned,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// It grows with each write. Among the hosts' records, the highest counts.
+    pub serial: u64,
+    pub stage: Stage,
+    pub plan: Plan,
+    /// The specs that skep had after the switch, by name, to tell later changes.
+    pub specs: BTreeMap<String, Value>,
+}
+
+impl HostPlan {
+    pub fn is_manager(&self) -> bool {
+        self.node_spec["Role"] != "worker"
+    }
+
+    pub fn in_docker(&self, volume: &str) -> Place {
+        Place::Docker { root: self.docker_root.clone(), volume: volume.to_owned() }
+    }
+
+    pub fn returning(&self, volume: &str) -> Place {
+        Place::Returning { root: self.docker_root.clone(), volume: volume.to_owned() }
+    }
+
+    /// The folders to copy into skep.
+    pub fn copies(&self) -> Vec<(Place, Place)> {
+        self.volumes
+            .iter()
+            .filter_map(|volume| Some((self.in_docker(volume.source.as_ref()?), Place::Arriving(volume.name.clone()))))
+            .collect()
+    }
+}
