@@ -3,6 +3,7 @@
 //! faults), `dist` (the files of a release), `vm` (tests on hosts with kernels of their own).
 
 mod bench;
+mod book;
 mod conformance;
 mod dist;
 mod sim;
@@ -24,13 +25,15 @@ enum Command {
     Tidy,
     /// Measure the same operations on skep and, if dockerd is installed, on dockerd; print the ratios
     Bench(Box<bench::Options>),
+    /// Build the manual as a site with search
+    Book,
     /// Write docs/conformance.md from the statements in the end-to-end tests
     Conformance {
         /// Fail instead of writing if the file is out of date
         #[arg(long)]
         check: bool,
     },
-    /// Make the files of a release: tarball, .deb, .rpm, checksums and bill of materials
+    /// Make the files of a release: tarball, .deb, .rpm, clients, install scripts, checksums and bill of materials
     Dist(dist::Options),
     /// Test skep on hosts with real kernels and systemd, in virtual machines; takes minutes
     Vm(vm::Options),
@@ -45,6 +48,7 @@ enum Command {
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
+        Command::Book => book::run(),
         Command::Tidy => tidy::run(),
         Command::Bench(options) => bench::run(&options),
         Command::Conformance { check } => conformance::run(check),

@@ -110,7 +110,7 @@ pub(super) fn measure_compose(
     Ok(())
 }
 
-fn compose_program(options: &Options) -> anyhow::Result<PathBuf> {
+pub(super) fn compose_program(options: &Options) -> anyhow::Result<PathBuf> {
     if let Some(program) = &options.compose {
         return Ok(std::path::absolute(program)?);
     }

@@ -11,7 +11,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_IN_FLIGHT: usize = 1024;
 
 /// Relays to a server in a lab until the process ends, and returns its own address there. `observe` gets all that
-/// clients send.
+/// clients send, and can hold it up.
 pub(super) fn to(server: SocketAddr, observe: impl Fn(&[u8]) + Clone + Send + 'static) -> anyhow::Result<SocketAddr> {
     let route = UdpSocket::bind("0.0.0.0:0")?;
     route.connect(server)?;
@@ -46,10 +46,11 @@ fn pass(mut from: &TcpStream, mut to: &TcpStream, observe: &dyn Fn(&[u8])) {
             to.shutdown(Shutdown::Write)
         });
         let mut buffer = vec![0; CHUNK_BYTES];
-        while let Ok(length @ 1..) = from.read(&mut buffer)
-            && sender.send((Instant::now(), buffer[..length].to_vec())).is_ok()
-        {
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
             observe(&buffer[..length]);
+            if sender.send((Instant::now(), buffer[..length].to_vec())).is_err() {
+                break;
+            }
         }
     });
 }

@@ -33,6 +33,7 @@ mod scheduler;
 mod services;
 mod soak;
 mod start;
+mod uplink;
 mod viewers;
 mod volumes;
 mod wait;
@@ -282,8 +283,10 @@ impl Run<'_> {
             Part::Deploy => {
                 for _ in 0..rounds {
                     deploy::measure(skep, options, tar, ours)?;
+                    uplink::measure(skep, None, tar, ours)?;
                     if let Some(peer) = peer {
                         deploy::measure_compose(skep, peer, options, tar, theirs)?;
+                        uplink::measure(skep, Some((peer, &deploy::compose_program(options)?)), tar, theirs)?;
                     }
                 }
             }

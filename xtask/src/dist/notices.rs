@@ -10,7 +10,7 @@ use cargo_metadata::Metadata;
 use super::sbom::{C_LIBRARIES, linked};
 
 const INTRODUCTION: &str = "\
-skep contains the works below, and Rust's standard library (MIT OR Apache-2.0). The source of each crate is in the
+skep, on one system or another, contains the works below and Rust's standard library (MIT OR Apache-2.0). The source of each crate is in the
 registry that Cargo.lock names, or in patches/ of skep's source. To link skep with another version of a C library,
 install that version and build skep from its source.
 ";
@@ -22,7 +22,7 @@ const OF_DASHBOARD: &str = "crates/faces/dashboard/web/vendor/LICENSES.txt";
 const DEPTH: usize = 3;
 
 pub(super) fn text(metadata: &Metadata, repository: &Path) -> anyhow::Result<String> {
-    let linked = linked()?;
+    let linked = linked(&super::TARGETS.map(|target| ["--target", target]).concat())?;
     let read = |path: &Path| {
         fs::read(path)
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())

@@ -10,19 +10,26 @@ use super::release::host_target;
 
 /// Returns the program's path. It does not contain the folders of this machine, because these differ on another one.
 pub(crate) fn build(metadata: &Metadata) -> anyhow::Result<PathBuf> {
+    build_for(metadata, &host_target()?, "release").map(|folder| folder.join("skep"))
+}
+
+/// Builds the client, and for Linux the whole program too. Returns their folder.
+pub(super) fn build_for(metadata: &Metadata, target: &str, profile: &str) -> anyhow::Result<PathBuf> {
     let root = metadata.workspace_root.as_std_path();
-    let host = host_target()?;
+
     let cargo_home = std::env::var("CARGO_HOME").or_else(|_| std::env::var("HOME").map(|home| home + "/.cargo"))?;
     let renamed = [(root.display().to_string(), "/skep"), (cargo_home, "/cargo")];
     let flags = renamed.map(|(from, to)| format!("\"--remap-path-prefix={from}={to}\"")).join(", ");
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--release", "--locked", "--package", "skep", "--config"])
-        .arg(format!("target.{host}.rustflags = [{flags}]"))
+    let status = Command::new(root.join("scripts/cross"))
+        .args([target, "build", "--profile", profile, "--locked", "--package=skep-cli"])
+        .args(target.contains("linux").then_some("--package=skep"))
+        .arg("--config")
+        .arg(format!("target.{target}.rustflags = [{flags}]"))
         .current_dir(root)
         .status()
         .context("cargo build")?;
     if !status.success() {
-        bail!("the release does not build");
+        bail!("the release does not build for {target}");
     }
-    Ok(metadata.target_directory.as_std_path().join(host).join("release/skep"))
+    Ok(metadata.target_directory.as_std_path().join(target).join(if profile == "dev" { "debug" } else { profile }))
 }

@@ -15,7 +15,7 @@ pub(super) const C_LIBRARIES: [(&str, &str); 2] = [("glibc", "LGPL-2.1-or-later"
 pub(super) fn cyclonedx(metadata: &Metadata, release: &Release, lock_file: &str) -> anyhow::Result<String> {
     let skep = metadata.packages.iter().find(|package| package.name.as_str() == "skep").context("no package skep")?;
     let checksums = checksums(lock_file);
-    let linked = linked()?;
+    let linked = linked(&[])?;
     let is_linked = |package: &&Package| linked.contains(&(package.name.to_string(), package.version.to_string()));
     let mut packages: Vec<&Package> = metadata.packages.iter().filter(is_linked).filter(|p| p.id != skep.id).collect();
     packages.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
@@ -77,10 +77,10 @@ fn licences(package: &Package) -> Value {
 
 /// (name, version) of every package in the program. From `cargo tree`, because the metadata's graph has optional
 /// packages that no feature enables.
-pub(super) fn linked() -> anyhow::Result<BTreeSet<(String, String)>> {
+pub(super) fn linked(more: &[&str]) -> anyhow::Result<BTreeSet<(String, String)>> {
     let arguments =
         ["tree", "--locked", "--package", "skep", "--edges", "normal", "--prefix", "none", "--format", "{p}"];
-    let output = Command::new(env!("CARGO")).args(arguments).output().context("cargo tree")?;
+    let output = Command::new(env!("CARGO")).args(arguments).args(more).output().context("cargo tree")?;
     if !output.status.success() {
         bail!("cargo tree: {}", String::from_utf8_lossy(&output.stderr).trim());
     }

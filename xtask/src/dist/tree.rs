@@ -14,11 +14,11 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "usr/share/fish/vendor_completions.d/skep.fish"),
 ];
 
-/// Makes the tree in `to` and returns its path.
+/// Makes the tree in `to` and returns its path. `native` is the same program for this machine.
 pub(super) fn lay_out(
     to: &Path,
     repository: &Path,
-    binary: &Path,
+    [binary, native]: [&Path; 2],
     bill: &str,
     notices: &str,
 ) -> anyhow::Result<PathBuf> {
@@ -32,16 +32,24 @@ pub(super) fn lay_out(
     let generator = fs::read(packaging.join("docker-names")).context("packaging/docker-names")?;
     put(&to.join("usr/lib/systemd/system-generators/skep-docker-names"), &generator, 0o755)?;
     for (shell, path) in COMPLETIONS {
-        put(&to.join(path), &ask(&program, &["completion", shell])?, 0o644)?;
+        put(&to.join(path), &ask(native, &["completion", shell])?, 0o644)?;
     }
     let pages = to.join("usr/share/man/man1");
-    ask(&program, &["manual", &pages.to_string_lossy()])?;
+    ask(native, &["manual", &pages.to_string_lossy()])?;
     for page in fs::read_dir(&pages)? {
         compress(&page?.path())?;
     }
     put(&to.join("usr/share/doc/skep/copyright"), &fs::read(repository.join("LICENSE"))?, 0o644)?;
     put(&to.join("usr/share/doc/skep/THIRD-PARTY-NOTICES"), notices.as_bytes(), 0o644)?;
     put(&to.join("usr/share/doc/skep/sbom.cdx.json"), bill.as_bytes(), 0o644)?;
+    Ok(to.to_owned())
+}
+
+/// Makes the folder of a client's archive.
+pub(super) fn of_client(to: &Path, repository: &Path, client: &Path, notices: &str) -> anyhow::Result<PathBuf> {
+    put(&to.join("skep").with_extension(client.extension().unwrap_or_default()), &fs::read(client)?, 0o755)?;
+    put(&to.join("LICENSE"), &fs::read(repository.join("LICENSE"))?, 0o644)?;
+    put(&to.join("THIRD-PARTY-NOTICES"), notices.as_bytes(), 0o644)?;
     Ok(to.to_owned())
 }
 

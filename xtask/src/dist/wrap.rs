@@ -79,16 +79,30 @@ fn tarball(release: &Release, tree: &Path, out: &Path) -> anyhow::Result<String>
             fs::write(&path, text)?;
         }
     }
-    let pack = format!(
-        "tar --sort=name --format=gnu --mtime=@{} --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX -C \"$0\" -c \"$1\" \
-         | gzip --no-name -9 > \"$2\"",
-        release.time
-    );
-    run(
-        Command::new("bash").args(["-o", "pipefail", "-c", &pack]).arg(&folder).arg(&top).arg(out.join(&file)),
-        release,
-    )?;
+    pack(release, &folder, &out.join(&file))?;
     Ok(file)
+}
+
+/// Packs the entries of a folder as a .tar.gz or a .zip.
+fn pack(release: &Release, folder: &Path, archive: &Path) -> anyhow::Result<()> {
+    let script = if archive.extension() == Some("zip".as_ref()) {
+        r#"rm -f "$0"; touch -d @$SOURCE_DATE_EPOCH *; TZ=UTC zip -qX "$0" *"#
+    } else {
+        r#"tar --sort=name --format=gnu --mtime=@$SOURCE_DATE_EPOCH --owner=0 --group=0 --numeric-owner \
+            --mode=u=rwX,go=rX -c * | gzip --no-name -9 >"$0""#
+    };
+    run(Command::new("bash").args(["-eo", "pipefail", "-c", script]).arg(archive).current_dir(folder), release)
+}
+
+/// Writes a client's archive into `out`, and returns its name.
+pub(super) fn client(release: &Release, target: &str, tree: &Path, out: &Path) -> anyhow::Result<String> {
+    let ending = match target.split('-').nth(2) {
+        Some("windows") => "windows.zip",
+        Some("darwin") => "macos.tar.gz",
+        _ => "linux.tar.gz",
+    };
+    let file = format!("skep-client-{}-{}-{ending}", release.version, release.machine);
+    pack(release, tree, &out.join(&file)).and(Ok(file))
 }
 
 fn deb(release: &Release, repository: &Path, tree: &Path, out: &Path) -> anyhow::Result<String> {

@@ -1,0 +1,63 @@
+//! `cargo xtask book`: the manual as a site with search. The contents follow docs/README.md, so there is one index.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+/// mdBook's default would rename each README.md, and break the links to it.
+const SETTINGS: &str = "[book]\ntitle = 'skep'\n[build]\ncreate-missing = false\nuse-default-preprocessors = false\n\
+                        [output.html]\nno-section-label = true\nfold.enable = true\n";
+
+pub(crate) fn run() -> anyhow::Result<()> {
+    let metadata = cargo_metadata::MetadataCommand::new().no_deps().exec()?;
+    let (root, site) = (metadata.workspace_root, metadata.target_directory.join("book"));
+    let work = tempfile::tempdir()?;
+    let source = work.path().join("src");
+    fs::create_dir(&source)?;
+    let copy = Command::new("sh")
+        .args(["-c", r#"cp -r --parents *.md docs crates/faces/dashboard/README.md "$0""#])
+        .arg(&source)
+        .current_dir(&root)
+        .status()?;
+    ensure!(copy.success(), "cannot copy the pages");
+    let link = |page: &str| {
+        let text = fs::read_to_string(source.join(page)).with_context(|| format!("cannot read {page}"))?;
+        anyhow::Ok(format!("[{}]({page})\n", text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(page)))
+    };
+    let records = BTreeSet::from_iter(
+        source.join("docs/adr").read_dir()?.flatten().map(|file| format!("docs/adr/{}", file.file_name().display())),
+    );
+    let records = records.iter().map(|page| link(page)).collect::<anyhow::Result<Vec<_>>>()?;
+    fs::write(
+        source.join("docs/adr/index.md"),
+        format!("# Decisions\n\n- {}", records.join("- ").replace("docs/adr/", "")),
+    )?;
+
+    let mut summary = link("README.md")? + &link("docs/README.md")?;
+    let mut listed = BTreeSet::new();
+    for line in fs::read_to_string(root.join("docs/README.md"))?.lines() {
+        let subject = line.split('|').nth(1).filter(|_| line.contains("]("));
+        if let Some((_, part)) = line.split_once("## ") {
+            summary += &format!("\n# {part}\n\n");
+        } else if let Some(subject) = subject {
+            summary += &format!("- [{}]()\n", subject.trim());
+        }
+        for target in line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
+            let page = format!("docs/{target}").replace("docs/../", "").replace("adr/", "adr/index.md");
+            if listed.insert(page.clone()) {
+                summary += &format!("{}{}", if subject.is_some() { "  - " } else { "" }, link(&page)?);
+            }
+            if target == "adr/" {
+                summary += &format!("    - {}", records.join("    - "));
+            }
+        }
+    }
+    fs::write(source.join("SUMMARY.md"), format!("{summary}- {}", link("crates/faces/dashboard/README.md")?))?;
+    fs::write(work.path().join("book.toml"), SETTINGS)?;
+    let built = Command::new("mdbook").args(["build", "--dest-dir", site.as_str()]).arg(work.path()).status();
+    ensure!(built.context("mdbook is missing: cargo install mdbook")?.success(), "mdbook has failed");
+    println!("{site}/index.html");
+    Ok(())
+}
