@@ -55,6 +55,10 @@ impl libcgroups::Groups for Host {
             let missing = || io::Error::other(format!("cannot set {file}: its cgroup controller is not mounted"));
             write(&group.path(controller, file).ok_or_else(missing)?, &value)?;
         }
+        // Only the outer host may set rules there.
+        if skep_os::machine::is_in_user_namespace() {
+            return Ok(());
+        }
         let Some(devices) = group.path("devices", "") else { return Ok(()) };
         resources.devices().iter().flatten().try_for_each(|rule| {
             write(&devices.join(if rule.allow() { "devices.allow" } else { "devices.deny" }), &rule.to_string())

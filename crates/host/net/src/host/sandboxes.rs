@@ -103,7 +103,11 @@ impl Host {
             namespace.write_sysctls(&[
                 ("ipv6/conf/default/disable_ipv6", "1"),
                 ("ipv4/ip_unprivileged_port_start", "0"),
-                ("ipv4/ping_group_range", "0 2147483647"),
+                // Both ends must be mapped in the daemon's user namespace.
+                (
+                    "ipv4/ping_group_range",
+                    if skep_os::machine::is_in_user_namespace() { "0 65535" } else { "0 2147483647" },
+                ),
             ])?;
             Ok(namespace)
         })

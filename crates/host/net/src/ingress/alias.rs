@@ -35,9 +35,14 @@ const ICMP: u8 = 1;
 const QUOTING: [u8; 3] = [3, 11, 12];
 const ICMP_TYPE: DataType = DataType { id: 14, length: 1, host_order: false };
 
+/// New kernels let no rule rewrite a packet in a user namespace. Each address is its own alias there.
+fn is_possible() -> bool {
+    !skep_os::machine::is_in_user_namespace()
+}
+
 /// Alias of an endpoint.
 pub fn of(address: Ipv4Addr) -> Ipv4Addr {
-    address | Ipv4Addr::new(240, 0, 0, 0)
+    if is_possible() { address | Ipv4Addr::new(240, 0, 0, 0) } else { address }
 }
 
 /// Alias with the same prefix length.
@@ -114,6 +119,9 @@ pub(crate) fn table(name: &str, device: &str, leg: Ipv4Net, way: Way) -> Table {
 
 /// Adds the table to the namespace, unless it is there.
 pub(super) fn put(namespace: &Namespace, table: &Table) -> Result<usize, NftError> {
+    if !is_possible() {
+        return Ok(0);
+    }
     let mut nft = NftSocket::open(namespace.fd())?;
     if nft.has(table)? {
         return Ok(0);
