@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context, bail};
 
 /// Installed on every host: firewalls and a resolver that users have.
-const PACKAGES: [&str; 6] = ["apparmor", "ufw", "firewalld", "systemd-resolved", "xfsprogs", "e2fsprogs"];
+const PACKAGES: [&str; 7] = ["sudo", "apparmor", "ufw", "firewalld", "systemd-resolved", "xfsprogs", "e2fsprogs"];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
