@@ -155,12 +155,11 @@ impl Facts {
             let is_fatal =
                 finding["State"] == "fails" && self.member.is_none() && !matches!(check, "DNS" | "certificates");
             let list = if is_fatal { &mut remarks.refusals } else { &mut remarks.notes };
-            list.push(format!(
-                "{}: {check}: {} ({})",
-                self.destination,
-                text(&finding["Says"]),
-                text(&finding["Advice"])
-            ));
+            let sentence = format!(": {check}: {} ({})", text(&finding["Says"]), text(&finding["Advice"]));
+            match list.iter_mut().find(|line| line.ends_with(&sentence)) {
+                Some(line) => line.insert_str(line.len() - sentence.len(), &format!(", {}", self.destination)),
+                None => list.push(format!("{}{sentence}", self.destination)),
+            }
         }
     }
 }

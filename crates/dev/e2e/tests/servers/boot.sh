@@ -22,8 +22,9 @@ if [ ! -d /etc/units ]; then
     echo "$dockerd/usr/sbin:$dockerd/usr/bin" >/etc/units/path
     echo "{\"cgroup-parent\": \"$group\"}" >/etc/docker/daemon.json
     groupadd -rf docker
-    useradd -lM -d / -p '*' deploy
-    usermod -p '*' -s /bin/sh root
+    useradd -lm -d /usr/home -p '*' deploy
+    sed -i 's#^root:.*#root:*:0:0::/usr/home:/bin/sh#' /etc/passwd
+    usermod -p '*' root
     echo 'deploy ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/deploy
     install -m 644 "$laptop/key.pub" /etc/ssh/keys
 fi

@@ -18,10 +18,12 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
         1,
         "mv /etc/ssh/other /etc/ssh/keys; echo 4.19.0 >/run/old; mount --bind /run/old /proc/sys/kernel/osrelease",
     );
+    on(&shell, 2, "mount -o remount,ro,size=9g /var/lib");
+    laptop(&shell, "skep setup -y root@server2").fails("Read-only file system");
     on(
         &shell,
         2,
-        "umount /var/lib; nft 'table ip own { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'",
+        "test -d /usr/home; umount /var/lib; nft 'table ip own { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'",
     );
     has(&refusal(), &["server1: kernel: Linux 4.19.0", "server2: closed from", ": 4789/udp."]);
     for host in [1, 2] {

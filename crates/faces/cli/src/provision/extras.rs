@@ -129,7 +129,9 @@ impl Extras<'_> {
 
     /// On a terminal, asks for what the flags have left open.
     pub(super) fn ask(&mut self) -> anyhow::Result<()> {
-        if !std::io::stdin().is_terminal() {
+        let is_complete =
+            self.account.is_some() && self.settings.contains_key(DOMAIN) && self.backup.is_some() && self.has_alerts();
+        if is_complete || !std::io::stdin().is_terminal() {
             return Ok(());
         }
         eprintln!("\nPress Enter to skip a question. The flags of this command set the same things later.");

@@ -69,7 +69,8 @@ impl Host {
                 let (name, bytes, unpack) = (format.staged_name(), content.len(), format.unpacking());
                 // A hardened host runs no program from /tmp or /var/tmp.
                 format!(
-                    "set -e; cd \"$(mktemp -d /var/lib/.skep-XXXXXX)\"; trap 'rm -rf \"$PWD\"' EXIT; trap exit HUP PIPE TERM\n\
+                    "set -e; folder=$(mktemp -d /var/lib/.skep-XXXXXX); cd $folder\n\
+                     trap 'rm -rf $folder' EXIT; trap exit HUP PIPE TERM\n\
  head -c {bytes} >{name}; echo '{digest}  {name}' | sha256sum -c >/dev/null\n\
  {unpack}; chmod +x skep; ./skep provision"
                 )

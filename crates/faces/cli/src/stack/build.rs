@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anyhow::{Context as _, bail};
-use http_body_util::BodyExt;
+
 use serde_json::{Value, json};
 use skep_model::overview::Tone;
 use skep_model::reference::Reference;
