@@ -163,10 +163,3 @@ fn set<T>(socket: &impl AsRawFd, level: libc::c_int, option: libc::c_int, value:
     let done = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, std::ptr::from_ref(value).cast(), length) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
-
-/// Sets the calling thread's policy. A refusal only costs speed.
-pub(crate) fn schedule_as_batch(is_batch: bool) {
-    let policy = if is_batch { libc::SCHED_BATCH } else { libc::SCHED_OTHER };
-    // SAFETY: the kernel only reads the parameter, which lives until the call returns.
-    unsafe { libc::sched_setscheduler(0, policy, &libc::sched_param { sched_priority: 0 }) };
-}

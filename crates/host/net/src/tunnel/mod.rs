@@ -21,7 +21,6 @@ mod channel;
 mod label;
 mod nd;
 mod open;
-mod pace;
 mod ping;
 mod process;
 mod seal;
@@ -300,11 +299,9 @@ impl Shared {
     fn forward_all(&self, vni: u32, tap: &Tap, stop: &EventFd) {
         let mut message = vec![0; LARGEST];
         let mut sealed = Vec::with_capacity(2 * LARGEST);
-        let mut pace = pace::Pace::new();
         loop {
             match tap.read(&mut message) {
                 Ok(length) => {
-                    pace.count();
                     if let Some(network) = self.networks.load().get(&vni) {
                         self.forward(network, &message[..length], &mut sealed);
                     }
@@ -360,9 +357,8 @@ impl Shared {
     /// Receives datagrams from other hosts, until told to end.
     fn receive(&self, stop: &EventFd) {
         let mut buffer = vec![0; 1 << 16];
-        let mut pace = pace::Pace::new();
         loop {
-            match self.socket.receive(&mut buffer).inspect(|_| pace.count()) {
+            match self.socket.receive(&mut buffer) {
                 Ok((length, size, from)) => match &self.steering {
                     Some(steering) => self.sort(steering, &mut buffer[..length], size, from),
                     None => {
