@@ -22,7 +22,7 @@ const CHANGES: usize = 3;
 const PROJECT: &str = "
 name: uplink
 services:
-  web: {build: ., command: httpd -f -h /app, stop_signal: SIGKILL, ports: ['8080:80']}";
+  web: {build: ., command: /bin/busybox httpd -f -h /app, stop_signal: SIGKILL, ports: ['8080:80']}";
 
 fn make_project(folder: &Path) -> anyhow::Result<()> {
     std::fs::write(folder.join("compose.yaml"), PROJECT)?;

@@ -10,7 +10,8 @@ use cargo_metadata::Metadata;
 use super::sbom::{C_LIBRARIES, linked};
 
 const INTRODUCTION: &str = "\
-skep, on one system or another, contains the works below and Rust's standard library (MIT OR Apache-2.0). The source of each crate is in the
+skep, on one system or another, contains the works below and Rust's standard library
+(MIT OR Apache-2.0). The source of each crate is in the
 registry that Cargo.lock names, or in patches/ of skep's source. To link skep with another version of a C library,
 install that version and build skep from its source.
 ";

@@ -206,7 +206,8 @@ mod tests {
             let program = folder.join("program");
             fs::write(&program, PROGRAM).unwrap();
             let tree =
-                super::super::tree::lay_out(&folder.join("tree"), repository, &program, "{}", "notices").unwrap();
+                super::super::tree::lay_out(&folder.join("tree"), repository, [&program, &program], "{}", "notices")
+                    .unwrap();
             // Another umask would have given this mode.
             fs::set_permissions(tree.join("usr/share/doc"), fs::Permissions::from_mode(mode)).unwrap();
             let files = [Format::Tar, Format::Deb].map(|format| {

@@ -108,6 +108,9 @@ pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::R
     if matches!(command, BackupCommand::State(_)) {
         daemon.context.get_or_insert_with(|| "default".to_owned());
     }
+    if matches!(command, BackupCommand::Restore(_) | BackupCommand::Recover(_) | BackupCommand::EndRehearsal(_)) {
+        daemon.announce()?;
+    }
     let api = || Api::of(&daemon);
     match command {
         BackupCommand::Status(list) => status::print(&api()?, &list).await,

@@ -9,7 +9,7 @@ use skep_model::text::plain;
 #[derive(Args)]
 pub struct Consent {
     /// Do not ask for confirmation
-    #[arg(short, long)]
+    #[arg(short, long, alias = "yes", short_alias = 'y')]
     pub(crate) force: bool,
 }
 

@@ -43,6 +43,15 @@ struct Config {
 struct Meta {
     name: String,
     endpoints: Endpoints,
+    metadata: serde_json::Value,
+}
+
+const MADE_BY_SKEP: &str = "made by skep";
+
+impl Meta {
+    fn is_skeps(&self) -> bool {
+        self.metadata["Description"] == MADE_BY_SKEP
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -100,22 +109,48 @@ pub(crate) fn choose(known: &mut KnownSwarms, name: Option<&str>) -> anyhow::Res
 /// Stores a swarm and chooses it. One that is reached by SSH also becomes a context of the docker CLI.
 pub(crate) fn remember(name: &str, swarm: KnownSwarm) -> anyhow::Result<()> {
     let mut known = KnownSwarms::read()?;
-    let earlier = known.swarms.get(name).map(|earlier| &earlier.url);
-    let is_users_own = contexts().any(|(_, meta)| meta.name == name && meta.endpoints.docker.host.as_ref() != earlier);
+    let is_users_own = contexts().any(|(_, meta)| meta.name == name && !meta.is_skeps());
     if swarm.url.starts_with("ssh://") && !is_users_own {
-        let meta =
-            serde_json::json!({ "Name": name, "Metadata": {}, "Endpoints": { "docker": { "Host": swarm.url } } });
-        let file = format!("contexts/meta/{}/meta.json", hex::encode(Sha256::digest(name)));
-        store(&docker_directory().join(file), meta.to_string().as_bytes())?;
+        let meta = serde_json::json!({
+            "Name": name,
+            "Metadata": { "Description": MADE_BY_SKEP },
+            "Endpoints": { "docker": { "Host": swarm.url } },
+        });
+        store(&meta_folder(name).join("meta.json"), meta.to_string().as_bytes())?;
     }
     known.swarms.insert(name.to_owned(), swarm);
     choose(&mut known, Some(name))
 }
 
-/// The address that a name stands for now, for skep or for docker.
-pub(crate) fn address_of(name: &str) -> anyhow::Result<Option<String>> {
-    let own = KnownSwarms::read()?.swarms.remove(name).map(|swarm| swarm.url);
-    Ok(own.or_else(|| contexts().find(|(_, meta)| meta.name == name)?.1.endpoints.docker.host))
+fn meta_folder(name: &str) -> PathBuf {
+    docker_directory().join("contexts/meta").join(hex::encode(Sha256::digest(name)))
+}
+
+/// Removes the context that [`remember`] has made for docker, unless docker would fail without it.
+pub(crate) fn forget(name: &str) -> std::io::Result<()> {
+    let is_spare = contexts().any(|(_, meta)| meta.name == name && meta.is_skeps())
+        && config().current_context.as_deref() != Some(name);
+    if is_spare { std::fs::remove_dir_all(meta_folder(name)) } else { Ok(()) }
+}
+
+/// Refuses a name that stands for another swarm, for skep or for docker: the next command would go to the wrong one.
+/// `hosts` are the ways to the swarm with the id `id`, which is empty for a new one.
+pub(crate) fn check_name(name: &str, id: &str, hosts: &[&str]) -> anyhow::Result<()> {
+    let (url, program) = match KnownSwarms::read()?.swarms.remove(name) {
+        Some(known) if !id.is_empty() && known.id == id => return Ok(()),
+        Some(known) => (Some(known.url), "skep"),
+        None => {
+            (contexts().find(|(_, meta)| meta.name == name).and_then(|(_, meta)| meta.endpoints.docker.host), "docker")
+        }
+    };
+    let Some(url) = url else { return Ok(()) };
+    let is_same = |host: &&str| host.rsplit(['@', '/']).next() == url.rsplit(['@', '/']).next();
+    ensure!(
+        hosts.iter().any(is_same),
+        "{name} is another swarm, at {url}: choose a --name for this one. If that swarm is gone, run \
+         `{program} context rm {name}`. To add a host to it, give `skep setup` its old hosts too"
+    );
+    Ok(())
 }
 
 impl Daemon {
@@ -140,6 +175,16 @@ impl Daemon {
             )
         });
         Ok(name.and_then(|name| known.swarms.remove_entry(&name)))
+    }
+
+    /// Says which swarm a command is about to change, unless it is this machine's.
+    pub(crate) fn announce(&self) -> anyhow::Result<()> {
+        let host = self.client()?.host;
+        if !host.starts_with("unix://") {
+            let name = self.known()?.map(|(name, _)| format!(" {name}")).unwrap_or_default();
+            eprintln!("Using the swarm{name} at {host}.");
+        }
+        Ok(())
     }
 
     fn address(&self) -> Option<String> {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 /// Commands of the docker CLI that skep lacks.
 const COMMANDS: &str = "attach build builder buildx commit compose container cp create diff events exec export \
-                        history image images import info inspect kill load logout logs pause plugin port ps \
+                        history image images import info inspect kill load logs pause plugin port ps \
                         pull push rename restart rm rmi run save search start stats stop system tag unpause update \
                         version wait";
 
@@ -25,6 +25,9 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
     let word = |position: usize| arguments.get(position).and_then(|word| word.to_str());
     let is_among = |word: &str, known: &str| known.split_whitespace().any(|known| known == word);
     let first = word(1)?;
+    if first == "logout" {
+        return Some("`skep context rm NAME` signs out of a swarm, and `docker logout` of a registry".to_owned());
+    }
     let command = match GROUPS.iter().find(|(group, _)| *group == first) {
         Some((_, known)) => format!("{first} {}", word(2).filter(|second| is_among(second, known))?),
         None => is_among(first, COMMANDS).then(|| first.to_owned())?,

@@ -45,7 +45,11 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
 fn with_docker_hint(error: clap::Error, arguments: &[OsString]) -> clap::Error {
     let kind = clap::error::ErrorKind::InvalidSubcommand;
     match docker_hint::hint(arguments).filter(|_| error.kind() == kind) {
-        Some(hint) => clap::Error::raw(kind, format!("{hint}\n")),
+        Some(hint) => {
+            let swarm = crate::context::Daemon { host: None, context: None }.known().ok().flatten();
+            let flag = swarm.map(|(name, _)| format!("For the swarm {name}, docker needs `--context {name}`.\n"));
+            clap::Error::raw(kind, format!("{hint}\n{}", flag.unwrap_or_default()))
+        }
         None => error,
     }
 }
@@ -71,6 +75,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         }
         skep_client::Error::Refused { status: hyper::StatusCode::UNAUTHORIZED, .. } => {
             Some("`skep login` signs in again. A job needs SKEP_TOKEN.")
+        }
+        skep_client::Error::NoAnswer(_) if crate::known_swarms::KnownSwarms::read().ok()?.current.is_some() => {
+            Some("If that manager is down, name another: `skep login ssh://USER@MANAGER --name SWARM`.")
         }
         _ => None,
     }

@@ -24,6 +24,8 @@ pub(crate) struct KnownSwarms {
 #[serde(default)]
 pub(crate) struct KnownSwarm {
     pub(crate) url: String,
+    /// The swarm's id, by which another of its managers is recognised.
+    pub(crate) id: String,
     pub(crate) ssh_options: Vec<String>,
     /// A token or a session.
     pub(crate) headers: BTreeMap<String, String>,

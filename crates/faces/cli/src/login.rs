@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdin};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
@@ -58,31 +58,40 @@ fn current() -> anyhow::Result<Option<(String, KnownSwarm)>> {
 impl Login {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let (name, url) = self.choose()?;
+        // The authority replaces an earlier one only once the name is known to be free for this swarm.
+        let (authority, trial) =
+            (self.ca.as_deref().map(crate::credentials::read_secret).transpose()?, tempfile::tempdir()?);
+        let store_authority = |folder: &Path| {
+            authority.iter().try_for_each(|pem| known_swarms::store(&folder.join("ca.pem"), pem.as_bytes()))
+        };
+        store_authority(trial.path())?;
+        let certificates =
+            Some(if authority.is_some() { trial.path().to_owned() } else { known_swarms::folder(&name) });
+        let connect = |swarm: &KnownSwarm| {
+            anyhow::Ok(Api(skep_client::Client { certificates: certificates.clone(), ..swarm.client(&name)? }))
+        };
         let ssh_options = KnownSwarms::read()?.swarms.remove(&name).unwrap_or_default().ssh_options;
-        let mut swarm = KnownSwarm { url, ssh_options, headers: BTreeMap::new() };
+        let mut swarm = KnownSwarm { url, ssh_options, ..KnownSwarm::default() };
         if swarm.url.starts_with("ssh://") {
             ensure!(
                 self.username.is_none() && self.ca.is_none() && self.code.is_none() && !self.token_stdin,
                 "SSH needs no account, token or --ca"
             );
         } else {
-            if let Some(file) = &self.ca {
-                known_swarms::store(
-                    &known_swarms::folder(&name).join("ca.pem"),
-                    crate::credentials::read_secret(file)?.as_bytes(),
-                )?;
-            }
-            swarm.headers = self.sign_in(&Api(swarm.client(&name)?)).await?;
+            swarm.headers = self.sign_in(&connect(&swarm)?).await?;
         }
-        let mut api = Api(swarm.client(&name)?);
+        let mut api = connect(&swarm)?;
         let _connection = api.share_ssh_connection()?;
         api.get::<Value>("/skep/stacks").await?;
+        skep_provision::host::swarm_id(&api.get("/info").await?).clone_into(&mut swarm.id);
+        context::check_name(&name, &swarm.id, &[&swarm.url])?;
         let identity: Value = api.get("/skep/session").await?;
         println!(
             "skep now talks to {name} ({}), in the role {}.",
             swarm.url,
             plain(identity["Role"].as_str().unwrap_or("admin"))
         );
+        store_authority(&known_swarms::folder(&name))?;
         context::remember(&name, swarm)
     }
 
@@ -169,7 +178,10 @@ impl ContextCommand {
         match self {
             Self::Ls(list) => {
                 let current = current()?.map(|(name, _)| name);
-                let row = |(name, swarm): (&String, &KnownSwarm)| json!({ "Name": name, "Current": current.as_ref() == Some(name), "URL": swarm.url });
+                let row = |(name, swarm): (&String, &KnownSwarm)| {
+                    let is_current = current.as_ref() == Some(name);
+                    json!({ "Name": name, "Current": is_current, "URL": swarm.url })
+                };
                 list.print(&["Name", "Current", "URL"], known.swarms.iter().map(row))?;
             }
             Self::Use { name } => {
@@ -187,6 +199,7 @@ impl ContextCommand {
                 }
                 known.current.take_if(|current| *current == name);
                 known.write()?;
+                context::forget(&name)?;
                 println!("{name}");
             }
         }

@@ -180,9 +180,8 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
         StackCommand::Rollback { wait, .. } => !wait.quiet,
         other => matches!(other, StackCommand::Plan(_) | StackCommand::Rm { .. }),
     };
-    if may_change && api.is_remote() {
-        let name = daemon.known()?.map(|(name, _)| format!(" {name}")).unwrap_or_default();
-        crate::output::to_stderr(&[Line::text(&format!("Using the swarm{name} at {}.", api.0.host))]);
+    if may_change {
+        daemon.announce()?;
     }
     Box::pin(perform(&api, command)).await.map(ExitCode::from).map_err(explain_old_daemon)
 }

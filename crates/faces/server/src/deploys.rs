@@ -65,11 +65,11 @@ async fn build_on(state: &ServerState, caller: &ImageCaller, node: &str, build: 
     let is_refused = !response.status().is_success();
     let body = StreamReader::new(body_stream(Body::new(response.into_body())));
     let messages = FramedRead::new(body, LinesCodec::new_with_max_length(MAX_LINE_BYTES)).map(move |line| {
-match line.ok().and_then(|line| serde_json::from_str::<Value>(&line).ok()) {
-Some(refusal) if is_refused => json!({ "error": refusal["message"] }),
-Some(message) => message,
-None => json!({ "error": "the connection to the node that builds was lost", "errorDetail": { "temporary": true } }),
-}
-});
+        match line.ok().and_then(|line| serde_json::from_str::<Value>(&line).ok()) {
+            Some(refusal) if is_refused => json!({ "error": refusal["message"] }),
+            Some(message) => message,
+            None => json!({ "error": "the node was lost", "errorDetail": { "temporary": true } }),
+        }
+    });
     Ok(messages.boxed())
 }

@@ -86,7 +86,9 @@ impl Builder {
 
     /// Opens the caller's store with this name. Blocks.
     pub fn contents(&self, name: &str) -> Result<Contents> {
-        Contents::open(&self.host, name)
+        // The cache must be trimmed after an upload that no build follows.
+        self.host.build_ended.notify_one();
+        Contents::open(&self.host.cache, self.host.tenant.as_ref(), name)
     }
 
     pub fn cancel(&self, build_id: &str) {

@@ -15,7 +15,7 @@ use skep_image::SparseWriter;
 
 use crate::cache::{self, Slot};
 use crate::error::{Result, invalid};
-use crate::job::Host;
+use crate::tenant::{Tenant, scoped};
 
 pub(crate) const DIGEST_BYTES: usize = 32;
 /// Limit of one upload after its decompression.
@@ -29,12 +29,12 @@ pub struct Contents {
 }
 
 impl Contents {
-    pub(crate) fn open(host: &Host, name: &str) -> Result<Self> {
-        let slot = host.cache.slot(&host.scoped(skep_build::key::hash(&(cache::CONTEXT, "contents", name))));
+    pub(crate) fn open(cache: &cache::Cache, tenant: Option<&Tenant>, name: &str) -> Result<Self> {
+        let slot = cache.slot(&scoped(tenant, skep_build::key::hash(&(cache::CONTEXT, "contents", name))));
         let alone = slot.lock.blocking_write();
-        host.cache.keep_directory(&slot, cache::CONTEXT, &format!("files of {name:.200}"), &|| Ok(()))?;
+        cache.keep_directory(&slot, cache::CONTEXT, &format!("files of {name:.200}"), &|| Ok(()))?;
         drop(alone);
-        host.build_ended.notify_one();
+
         Ok(Self { slot })
     }
 

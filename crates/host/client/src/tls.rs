@@ -18,14 +18,19 @@ pub(crate) async fn connect(
 ) -> Result<TlsStream<TcpStream>, AnyError> {
     let name = address.rsplit_once(':').map_or(address, |(name, _)| name).trim_matches(['[', ']']).to_owned();
     let connector = TlsConnector::from(Arc::new(configuration(directory)?));
-    connector.connect(ServerName::try_from(name.clone())?, stream).await.map_err(|error| {
-        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-Some(rustls::Error::InvalidCertificate(_)) => format!(
-"{error}. The dashboard's port has a certificate for {name} if that is the setting dashboard.domain. For an \
- address or a private name, put the output of `skep proxy ca` in a file, and name it in SSL_CERT_FILE").into(),
-_ => error.into(),
+    connector.connect(ServerName::try_from(name.clone())?, stream).await.map_err(|error| advised(error, &name))
 }
-    })
+
+fn advised(error: std::io::Error, name: &str) -> AnyError {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    if !matches!(cause, Some(rustls::Error::InvalidCertificate(_))) {
+        return error.into();
+    }
+    AnyError::from(format!(
+        "{error}. The dashboard's port has a certificate for {name} if that is the setting dashboard.domain. For \
+         an address or a private name, put the output of `skep proxy ca` in a file, and name it in SSL_CERT_FILE \
+         or with `skep login --ca`"
+    ))
 }
 
 fn configuration(directory: Option<&Path>) -> Result<rustls::ClientConfig, AnyError> {

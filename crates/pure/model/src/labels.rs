@@ -425,6 +425,12 @@ pub const ALL: &[Label] = &[
         "A new job counts as completed, and first runs at its next update. `skep takeover` sets it",
     ),
     by_user(
+        "skep.kept-constraints",
+        Object::Service,
+        "constraints, with commas",
+        "`docker stack deploy` keeps these, unless the file names a node. `skep takeover` sets it",
+    ),
+    by_user(
         "skep.userns",
         Object::Service,
         "`true`, `false` (default)",

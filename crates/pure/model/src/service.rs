@@ -259,6 +259,7 @@ impl VirtualIp {
     }
 }
 
+pub const KEPT_CONSTRAINTS_LABEL: &str = "skep.kept-constraints";
 pub const JOB_COMPLETED_LABEL: &str = "skep.job.completed";
 
 impl Service {

@@ -47,7 +47,7 @@ fn exposure(check: &str, subject: &str, says: impl Into<String>, advice: impl In
 pub fn find(view: &View) -> Vec<Exposure> {
     let routing = Routing::of(view);
     let routes = routing.config(view);
-    let mut found = Vec::from_iter(view.services().flat_map(|service| open_databases(view, &routes, service)));
+    let mut found = Vec::from_iter(view.services().flat_map(|service| open_databases(view, routes, service)));
     found.extend(view.services().filter_map(|service| database_on_host_network(view, service)));
     if encryption::crosses_the_internet(view) && !encryption::is_on(view) {
         found.push(exposure(

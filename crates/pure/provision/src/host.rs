@@ -49,6 +49,8 @@ pub struct Facts {
     pub has_dockerd: bool,
     pub is_docker_unit_active: bool,
     pub firewall: Option<Firewall>,
+    /// Some program listens on the port 80 or 443.
+    pub serves_web: bool,
     /// In `/var/lib`.
     pub free_bytes: u64,
     /// The one that SSH has reached comes first.
@@ -59,6 +61,8 @@ pub struct Facts {
 /// A host's place in a swarm.
 #[derive(Clone, Debug)]
 pub struct Member {
+    /// Empty on a worker.
+    pub swarm_id: String,
     pub node_id: String,
     pub is_manager: bool,
     pub address: Option<Ipv4Addr>,
@@ -69,6 +73,7 @@ impl Member {
     pub fn of(info: &Value) -> Option<Self> {
         let swarm = &info["Swarm"];
         (!matches!(text(&swarm["LocalNodeState"]), "" | "inactive")).then(|| Self {
+            swarm_id: swarm_id(info).to_owned(),
             node_id: text(&swarm["NodeID"]).to_owned(),
             is_manager: swarm["ControlAvailable"] == true,
             address: text(&swarm["NodeAddr"]).parse().ok(),
@@ -113,6 +118,7 @@ impl Facts {
                 _ => Format::Tar,
             },
             program: all("program").next().map(str::to_owned),
+            serves_web: has("serves", "web"),
             can_provision: has("can", "provision"),
             is_skep_enabled: has("enabled", "skep"),
             has_dockerd: has("running", "dockerd")
@@ -147,6 +153,12 @@ impl Facts {
 
     /// Sorts the findings of `skep doctor` on this host. One that is in a swarm already must not keep others out.
     pub fn judge(&self, findings: &Value, remarks: &mut Remarks) {
+        if self.serves_web && self.program.is_none() && !self.has_dockerd {
+            remarks.notes.push(format!(
+                "{}: another program has the port 80 or 443, so your sites will not answer there: stop it",
+                self.destination
+            ));
+        }
         for finding in items(findings).iter().filter(|finding| finding["State"] != "ok") {
             let check = text(&finding["Check"]);
             if check == "other engines" || (check == "ports of a swarm" && self.has_dockerd) {
@@ -167,4 +179,9 @@ impl Facts {
 /// Makes one word of a text, for a shell.
 pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Reads the answer of a manager to `GET /info`.
+pub fn swarm_id(info: &Value) -> &str {
+    text(&info["Swarm"]["Cluster"]["ID"])
 }

@@ -27,6 +27,7 @@ if ! systemctl show -p Id docker.service 2>/dev/null | grep -q skep; then
 fi
 grep -qsx ENABLED=yes /etc/ufw/ufw.conf && has ufw && fact firewall ufw
 systemctl -q is-active firewalld 2>/dev/null && fact firewall firewalld
+ss -Hltn 'sport = 80 or sport = 443' | grep -q . && fact serves web
 fact free "$(df -Pk /var/lib | awk 'NR == 2 { print $4 }')"
 fact reached "$(echo "$SSH_CONNECTION" | cut -d' ' -f3)"
 ip -4 -o address show scope global | awk '$2 !~ /^(docker|br-|virbr|cni|skep)/ { print "skep-fact address", $4 }'

@@ -53,7 +53,7 @@ impl Format {
         match self {
             // apt waits for a new server's first upgrades, and brings the recommended packages if it reaches a mirror.
             Self::Deb => "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1\n\
- apt-get -qy -o DPkg::Lock::Timeout=600 install --no-remove --no-upgrade ./skep.deb || dpkg -i skep.deb"
+                apt-get -qy -o DPkg::Lock::Timeout=600 install --no-remove --no-upgrade ./skep.deb || dpkg -i skep.deb"
                 .to_owned(),
             Self::Rpm => "rpm -U skep.rpm".to_owned(),
             Self::Tar => {
@@ -67,7 +67,8 @@ impl Format {
                     format!("cat >unit <<'END'\n{text}END\ninstall -Dm{mode} unit /usr/local/lib/systemd/{name}\n")
                 });
                 files.concat()
-                    + "install -D skep /usr/local/bin/skep.new; sync /usr/local/bin/skep.new; mv /usr/local/bin/skep.new /usr/local/bin/skep"
+                    + "install -D skep /usr/local/bin/skep.new; sync /usr/local/bin/skep.new; mv \
+                        /usr/local/bin/skep.new /usr/local/bin/skep"
             }
         }
     }
@@ -92,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_host_gets_its_own_package_or_else_the_tarball_but_never_the_client() {
-        let sums = "1  skep-client-1-aarch64-linux.tar.gz\n2  skep-1-aarch64-linux.tar.gz\n3  skep_1_arm64.deb\n4  ../a_amd64.deb";
+        let sums = "1  skep-client-1-aarch64-linux.tar.gz\n2  skep-1-aarch64-linux.tar.gz\n3  \
+            skep_1_arm64.deb\n4  ../a_amd64.deb";
         let digest = |format, architecture| choose(sums, format, architecture).map(|(digest, _)| digest);
         assert_eq!(
             [digest(Format::Deb, "aarch64"), digest(Format::Rpm, "aarch64"), digest(Format::Deb, "x86_64")],

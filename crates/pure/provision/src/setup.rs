@@ -23,8 +23,7 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
     };
     if let Some(stranger) = hosts.iter().find(|host| host.member.is_some() && node_of(host).is_none()) {
         return Err(format!(
-            "{} is in a swarm, but not in that of the first manager that you named: name a manager of its swarm first, or \
- run `docker swarm leave` there",
+            "{} is in another swarm, or none of its managers was named: name the hosts of one swarm, with a manager",
             stranger.destination
         ));
     }
@@ -40,6 +39,17 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
         ));
     }
     let is_manager = |node: &Value| node["Spec"]["Role"] == "manager";
+    for node in nodes.iter().filter(|node| new > 0 && !hosts.iter().any(|host| node_of(host) == Some(node))) {
+        let is_reinstalled = |host: &&Facts| {
+            host.member.is_none() && host.addresses.iter().any(|address| node["Status"]["Addr"] == address.to_string())
+        };
+        if hosts.iter().any(is_reinstalled) || (is_manager(node) && node["Status"]["State"] != "ready") {
+            let name = text(&node["Description"]["Hostname"]);
+            return Err(format!(
+                "the swarm still counts on its node {name}: start that, or add `--forget {name}` if it is gone for good"
+            ));
+        }
+    }
     let present = nodes.iter().filter(|node| is_manager(node)).count();
     let possible = present + hosts.iter().filter(|host| !node_of(host).is_some_and(is_manager)).count();
     let wanted = match managers {
@@ -110,7 +120,12 @@ mod tests {
 
     /// A letter for each host: new, worker, manager, or a member of another swarm.
     fn planned(hosts: &str) -> Result<Vec<Entry>, String> {
-        let member = |id: usize| crate::host::Member { node_id: id.to_string(), is_manager: false, address: None };
+        let member = |id: usize| crate::host::Member {
+            swarm_id: String::new(),
+            node_id: id.to_string(),
+            is_manager: false,
+            address: None,
+        };
         let facts = Vec::from_iter(
             hosts
                 .char_indices()

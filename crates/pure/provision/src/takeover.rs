@@ -1,7 +1,8 @@
-//! The plan of `skep takeover`: a survey of a running Docker Swarm goes in, the requests that make the same in skep come
-//! out.
+//! The plan of `skep takeover`: a survey of a running Docker Swarm goes in, the requests that make the same in skep
+//! come out.
 
 mod back;
+mod lost_host;
 mod plan;
 mod services;
 #[cfg(test)]

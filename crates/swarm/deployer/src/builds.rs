@@ -9,6 +9,7 @@ use base64::prelude::{BASE64_URL_SAFE, Engine};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use serde_json::Value;
 use skep_builder::ClassicRequest;
 use skep_image::ByteStream;
@@ -33,7 +34,9 @@ const SHOWN_LINES: usize = 20;
 const KEPT_BYTES: usize = 16 << 10;
 const CHUNK_BYTES: usize = 256 << 10;
 
-type Starting<'a> = BoxFuture<'a, Result<crate::deployer::Messages, String>>;
+/// The lines of a response to `POST /build`.
+pub type Messages = BoxStream<'static, serde_json::Value>;
+type Starting<'a> = BoxFuture<'a, Result<Messages, String>>;
 type Query = BTreeMap<String, Vec<String>>;
 
 pub(crate) struct Built {

@@ -23,6 +23,7 @@ use skep_store::View;
 use skep_translate::{Bundle, Confinement, Request, Translation};
 use tokio::sync::{OnceCell, Semaphore, watch};
 
+use crate::builds::Messages;
 use crate::commit::{Commit, ROOT};
 use crate::git::{GitError, Head, Remote};
 use crate::{boxed, builds};
@@ -31,9 +32,6 @@ use crate::{boxed, builds};
 const MAX_FETCHES: usize = 4;
 /// The name that errors give to the variables of a request.
 const ENV_FILE: &str = "/--env-file";
-
-/// The lines of a response to `POST /build`.
-pub type Messages = BoxStream<'static, serde_json::Value>;
 
 /// The parts of the daemon that depend on its options, which can be reloaded.
 pub trait Host: Send + Sync {

@@ -24,6 +24,7 @@ mod image_updates;
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;
 
-pub use deployer::{Author, Deployer, Host, Messages, Purpose, Ready};
+pub use builds::Messages;
+pub use deployer::{Author, Deployer, Host, Purpose, Ready};
 pub use follow::{ask_to_look, follow_branches};
 pub use image_updates::update_images;

@@ -69,7 +69,8 @@ fn a_daemon_in_a_user_namespace_serves_an_image_whose_upper_layer_replaces_a_fol
     let shop = Project::new(
         &shell,
         "shop",
-        "services: {web: {build: ., user: alice, command: httpd -f -h /site, ports: ['8080:80'], volumes: ['./up:/up']}}",
+        "services: {web: {build: ., user: alice, command: httpd -f -h /site, ports: ['8080:80'], volumes: \
+         ['./up:/up']}}",
     );
     shop.write("up/seed", "");
     shop.write(
@@ -79,6 +80,9 @@ fn a_daemon_in_a_user_namespace_serves_an_image_whose_upper_layer_replaces_a_fol
     shop.deploy(0);
     shell.soon("get $NODE1:8080/new", "new");
     assert_eq!(shop.inside("web", "ls /site; xargs </proc/self/uid_map"), "new\n0 0 65536");
-    shell.sh("docker save -o saved skep.internal/shop/web; skep stack rm shop; docker system prune -af; docker load -i saved").ok();
+    shell
+        .sh("docker save -o saved skep.internal/shop/web; skep stack rm shop; docker system prune -af; \
+        docker load -i saved")
+        .ok();
     assert_eq!(shell.sh("docker run --rm -m 64m skep.internal/shop/web ls /site").ok(), "new");
 }

@@ -23,14 +23,22 @@ fn an_account_signs_in_once_and_a_job_needs_only_a_url_and_a_token() {
 
 #[test]
 fn a_deploy_sends_only_contents_that_the_manager_lacks() {
-    const SHOP: &str =
-        "services: {web: {build: app, command: sleep 1d, stop_signal: KILL, volumes: ['./site:/site:ro']}}";
+    const SHOP: &str = "
+services:
+  web: {build: app, command: sleep 1d, stop_signal: KILL, volumes: ['./site:/site:ro']}
+  worker: {build: {context: app, args: [ROLE=worker]}, scale: 0}";
     const LARGE: u64 = 2_000_000;
     let Some(shell) = swarm(1, 0) else { return };
     let token = shell.sh("skep token create ci --role operator:shop; docker tag busybox skep.internal/shop/base").ok();
     let shop = Project::new(&shell, "shop", SHOP);
     shop.write("app/Dockerfile", "FROM skep.internal/shop/base\nCOPY . /app");
-    shop.exits(0, &format!("mkdir site app/empty; for in in app site; do head -c {LARGE} /dev/urandom >$in/large; ln -s large $in/link; done"));
+    shop.exits(
+        0,
+        &format!(
+            "mkdir site app/empty; for in in app site; do head -c {LARGE} /dev/urandom \
+        >$in/large; ln -s large $in/link; done"
+        ),
+    );
     let received =
         || shell.lab.on(1, &["cat", "/sys/class/net/eth0/statistics/rx_bytes"]).ok().parse::<u64>().expect("a number");
     let deploy = |version: u8| {

@@ -85,7 +85,8 @@ fn follow(shell: &Shell, commands: &str) -> String {
     std::fs::write(shell.folder.path().join("postgres.tar"), image::archive(&["bin/psql", "bin/pg_isready"]))
         .expect("a file");
     shell.sh(RELEASE).ok();
-    let variables = "SKEP_DOWNLOADS=file://$PWD/release SKEP_INSTALL_DIR=$PWD/bin CURL_CA_BUNDLE=$PWD/ca.pem SHOP=shop.test TERM=dumb";
+    let variables = "SKEP_DOWNLOADS=file://$PWD/release SKEP_INSTALL_DIR=$PWD/bin \
+        CURL_CA_BUNDLE=$PWD/ca.pem SHOP=shop.test TERM=dumb";
     let mut command = shell.script(&format!("{ON_LAPTOP} {variables} script -qec 'bash -exo pipefail page' /dev/null"));
     let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("sh runs");
     let (mut keys, mut screen) = terminal.stdin.take().zip(terminal.stdout.take()).expect("piped");

@@ -2,7 +2,7 @@
 
 use skep_e2e::{SOON, eventually};
 
-use super::bare::{ON_LAPTOP, interrupt, laptop, on, servers};
+use super::bare::{ON_LAPTOP, boot, interrupt, laptop, on, servers};
 use crate::deploy::project::{Project, has};
 
 #[test]
@@ -23,7 +23,8 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
     on(
         &shell,
         2,
-        "test -d /usr/home; umount /var/lib; nft 'table ip own { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'",
+        "test -d /usr/home; umount /var/lib; nft 'table ip own { chain in { type filter hook input priority \
+         0; udp dport 4789 drop; }; }'",
     );
     has(&refusal(), &["server1: kernel: Linux 4.19.0", "server2: closed from", ": 4789/udp."]);
     for host in [1, 2] {
@@ -33,7 +34,7 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
 }
 
 #[test]
-fn an_interrupted_setup_is_repeated_and_the_same_command_adds_a_host() {
+fn an_interrupted_setup_is_repeated_and_the_same_command_adds_and_replaces_hosts() {
     const SETUP: &str = "skep setup -y deploy@server1 root@server2";
     let Some(shell) = servers(3) else { return };
     interrupt(&shell, SETUP, "server1 is in the swarm");
@@ -54,4 +55,26 @@ fn an_interrupted_setup_is_repeated_and_the_same_command_adds_a_host() {
     assert_eq!(laptop(&shell, "docker context inspect -f '{{.Name}}'").ok(), "default");
     shell.lab.lab(&["kill", "node1"]).ok();
     shell.soon(&format!("{ON_LAPTOP} skep login root@server2 --name production; skep stack ls"), "shop");
+
+    shell.sh("skep lab start --name $LAB node1").ok();
+    boot(&shell, 1);
+    on(&shell, 1, "systemctl disable --now skep.service; skep teardown; rm -r /var/lib/skep");
+    shell.soon("docker -H $HOST2 node ls", "Down");
+    let refusal = laptop(&shell, &format!("{SETUP} root@server3")).fails("add `--forget node1`");
+    assert!(!refusal.contains("4789"), "{refusal}");
+    laptop(&shell, &format!("{SETUP} root@server3 --forget node1")).ok();
+    assert_eq!(roles(), "Leader. Reachable. Reachable.");
+}
+
+#[test]
+fn a_name_means_one_swarm_and_its_stored_key_opens_its_backups() {
+    const STAGING: &str = "skep setup -y root@server2 --name staging --backup $PWD/backups";
+    let Some(shell) = servers(2) else { return };
+    laptop(&shell, "mkdir backups; skep setup -y root@server1 --backup $PWD/backups").ok();
+    laptop(&shell, STAGING).fails("--recovery-key-file");
+    shell.sh("test ! -e .docker/skep/staging/recovery.key").ok();
+    laptop(&shell, &format!("{STAGING} --recovery-key-file .docker/skep/production/recovery.key")).ok();
+    shell.sh("cd .docker/skep; cmp production/recovery.key staging/recovery.key").ok();
+    laptop(&shell, "skep login root@server2 --name production").fails("production is another swarm");
+    laptop(&shell, "skep context rm production; skep login root@server2 --name production").ok();
 }

@@ -41,7 +41,7 @@ fn swarm_with_database(shell: &Shell, role: &str) -> Database {
     shell
         .sh(&format!(
             "{CREATE} --name db --constraint node.hostname==node2 -p mode=host,published=5432,target=5432 -u alice \
- --mount src=rows,dst=/data --stop-signal INT postgres:debian entrypoint"
+             --mount src=rows,dst=/data --stop-signal INT postgres:debian entrypoint"
         ))
         .ok();
     let database = Database::connect(&shell.lab);
@@ -156,4 +156,35 @@ fn a_single_host_with_its_own_data_root_and_live_restore_moves_and_returns() {
         database.assert_whole();
         assert_eq!(shell.sh("docker exec web ping -qc1 db >&2; docker info -f '{{.DockerRootDir}}'").ok(), root);
     }
+}
+
+#[test]
+fn a_dead_host_is_left_out_and_neither_a_reader_nor_the_old_file_parts_a_task_from_its_data() {
+    const DEPLOY: &str = "docker stack deploy --resolve-image never -c stack.yaml a";
+    let Some(shell) = dockerds(3, "") else { return };
+    let database = swarm_with_database(&shell, "worker");
+    shell.change("docker node update --availability pause node3");
+    let sleeper = "image: busybox, command: sleep 1d, stop_signal: KILL";
+    shell.write(
+        "stack.yaml",
+        &format!(
+            "version: '3.8'
+services:
+  reader: {{{sleeper}, volumes: ['rows:/rows:ro'], deploy: {{mode: global}}}}
+  writer: {{{sleeper}, volumes: ['./bin:/folder']}}
+volumes: {{rows: {{external: true}}}}"
+        ),
+    );
+    shell.sh(DEPLOY).ok();
+    shell.soon("docker stack services --format '{{.Replicas}}' a | xargs", "2/2 1/1");
+    interrupt(&shell, TAKEOVER, "Starting skep");
+    let without = format!("{TAKEOVER} --leave-out node3");
+    laptop(&shell, &without).fails("node3 is up");
+    shell.lab.lab(&["kill", "node3"]).ok();
+    laptop(&shell, &without).ok();
+    database.assert_whole();
+    shell.change(DEPLOY);
+    shell.says("docker service inspect -f '{{.Spec.TaskTemplate.Placement}}' a_writer", "node.id ==");
+    laptop(&shell, &format!("{without} --back")).ok();
+    database.assert_whole();
 }

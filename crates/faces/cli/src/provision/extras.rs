@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::account::NewAccount;
 use skep_api::backup::{SetTargetRequest, TargetSet};
-use skep_model::access::{Role, check_name};
+use skep_model::access::{Role, check_name, check_password};
 use skep_model::backup::RecoveryKey;
 use skep_model::overview::TargetRow;
 use skep_model::settings::Settings;
@@ -24,6 +24,7 @@ use crate::credentials::{Credentials, read_recovery_key, read_secret};
 use crate::known_swarms;
 use crate::settings::{self, SETTINGS};
 
+const PASSWORD_ATTEMPTS: u8 = 3;
 const DOMAIN: &str = "dashboard.domain";
 
 #[derive(Args)]
@@ -169,9 +170,23 @@ impl Extras<'_> {
             if !self.flags.password_stdin {
                 say(&format!("Choose a password for {name}."));
             }
-            let password = read_password(self.flags.password_stdin)?;
-            skep_model::access::check_password(&password)?;
-            self.password = Some(password);
+            let read = || {
+                read_password(self.flags.password_stdin).and_then(|password| {
+                    check_password(&password)?;
+                    Ok(password)
+                })
+            };
+            let mut password = read();
+            for _ in 1..PASSWORD_ATTEMPTS {
+                if let Err(error) = &password
+                    && !self.flags.password_stdin
+                    && std::io::stdin().is_terminal()
+                {
+                    say(&error.to_string());
+                    password = read();
+                }
+            }
+            self.password = Some(password?);
         }
         Ok(())
     }
@@ -211,7 +226,8 @@ impl Extras<'_> {
         }
         let is_new =
             present.is_none_or(|present| present.url.trim_end_matches('/') != request.url.trim_end_matches('/'));
-        if is_new && *file == own && !own.exists() {
+        let is_fresh = is_new && *file == own && !own.exists();
+        if is_fresh {
             known_swarms::store(
                 &own,
                 format!("{}\n", RecoveryKey::new(rand::random()).printable().expose()).as_bytes(),
@@ -220,7 +236,28 @@ impl Extras<'_> {
         if is_new || *file != own {
             read_recovery_key(file)?.printable().expose().clone_into(&mut request.recovery_key);
         }
-        crate::consent::explain(&api.call_patiently::<TargetSet>("PUT", TARGET, &request).await?.warnings);
+        match api.call_patiently::<TargetSet>("PUT", TARGET, &request).await {
+            Err(error) if *file == own && error.to_string().contains("wrong recovery key") => {
+                if is_fresh {
+                    std::fs::remove_file(&own)?;
+                }
+                anyhow::bail!(
+                    "it has the backups of another swarm: name another bucket or prefix, or give their key \
+                     with --recovery-key-file"
+                );
+            }
+            answer => crate::consent::explain(&answer?.warnings),
+        }
+        if *file != own {
+            // An earlier key may open older backups.
+            if own.exists() && read_recovery_key(&own).ok() != Some(read_recovery_key(file)?) {
+                std::fs::rename(
+                    &own,
+                    own.with_added_extension(format!("until-{}", jiff::Timestamp::now().as_second())),
+                )?;
+            }
+            known_swarms::store(&own, read_secret(file)?.as_bytes())?;
+        }
         if file.exists() {
             println!(
                 "No backup can be read without the key in {}. Put a copy in your password manager now.",

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::Value;
-use skep_provision::host::{Facts, Remarks};
+use skep_provision::host::{Facts, Remarks, swarm_id};
 use skep_provision::network::{self, Port};
 use skep_provision::protocol::Request;
 
@@ -81,6 +81,10 @@ impl FleetFlags {
         if self.yes { Ok(()) } else { crate::consent::ask() }
     }
 
+    pub(super) async fn reaches(&self, destination: &str) -> anyhow::Result<bool> {
+        Ok(Ssh::new(destination, self.ssh_options()?)?.run("true", tokio::io::empty()).await.is_ok())
+    }
+
     pub(super) async fn connect(&self, destinations: &[String]) -> anyhow::Result<Vec<Host>> {
         let downloads = Downloads::new(self.downloads.as_deref())?;
         let (mut probed, mut packages, mut refusals) = (Vec::<(Ssh, Facts)>::new(), BTreeMap::new(), Vec::new());
@@ -117,27 +121,26 @@ impl FleetFlags {
         .await
     }
 
-    /// Refuses a name that stands for other hosts: the next deploy would go to the wrong swarm.
     pub(super) fn check_name(&self, hosts: &[Host]) -> anyhow::Result<()> {
-        let name = &self.name;
-        let Some(url) = crate::context::address_of(name)? else { return Ok(()) };
-        let without_user = |text: &str| text.rsplit(['@', '/']).next().map(str::to_owned);
-        ensure!(
-            hosts.iter().any(|host| without_user(&host.facts.destination) == without_user(&url)),
-            "{name} is the swarm at {url}. To add hosts to it, name that one too. For another swarm, choose a --name; if \
- that host is gone, run `skep login ssh://MANAGER --name {name}`"
-        );
-        Ok(())
+        let id =
+            hosts.iter().filter_map(|host| host.facts.member.as_ref()).map(|member| member.swarm_id.as_str()).max();
+        crate::context::check_name(
+            &self.name,
+            id.unwrap_or_default(),
+            &Vec::from_iter(hosts.iter().map(|host| host.facts.destination.as_str())),
+        )
     }
 
     /// Makes the swarm the current one, and returns a way to its API.
-    pub(super) fn remember(&self, manager: &Host) -> anyhow::Result<Api> {
+    pub(super) async fn remember(&self, manager: &Host) -> anyhow::Result<Api> {
         let swarm = KnownSwarm {
             url: format!("ssh://{}", manager.facts.destination),
             ssh_options: self.ssh_options()?,
+            id: swarm_id(&manager.get("/info").await?).to_owned(),
             ..KnownSwarm::default()
         };
         crate::context::remember(&self.name, swarm.clone())?;
+        say(&format!("skep's commands now talk to the swarm {}", self.name));
         swarm.client(&self.name).map(Api)
     }
 }

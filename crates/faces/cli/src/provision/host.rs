@@ -71,8 +71,8 @@ impl Host {
                 format!(
                     "set -e; folder=$(mktemp -d /var/lib/.skep-XXXXXX); cd $folder\n\
                      trap 'rm -rf $folder' EXIT; trap exit HUP PIPE TERM\n\
- head -c {bytes} >{name}; echo '{digest}  {name}' | sha256sum -c >/dev/null\n\
- {unpack}; chmod +x skep; ./skep provision"
+                     head -c {bytes} >{name}; echo '{digest}  {name}' | sha256sum -c >/dev/null\n\
+                     {unpack}; chmod +x skep; ./skep provision"
                 )
             }
         };
@@ -169,7 +169,12 @@ impl Host {
         let info = manager.get("/info").await?;
         let managers =
             Vec::from_iter(items(&info["Swarm"]["RemoteManagers"]).iter().map(|manager| text(&manager["Addr"])));
-        let request = json!({ "ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": address, "RemoteAddrs": managers, "JoinToken": token });
+        let request = json!({
+            "ListenAddr": "0.0.0.0:2377",
+            "AdvertiseAddr": address,
+            "RemoteAddrs": managers,
+            "JoinToken": token,
+        });
         self.post("/swarm/join", request).await
     }
 

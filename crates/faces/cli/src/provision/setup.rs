@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{Args, ValueHint};
 use ipnet::Ipv4Net;
-use serde_json::json;
+use serde_json::{Value, json};
 use skep_model::doctor::Diagnosis;
 use skep_provision::host::Remarks;
+use skep_provision::json::text;
 use skep_provision::network::{self, DATA_PATH_PORT, Port};
 use skep_provision::protocol::Request;
 use skep_provision::setup::{Entry, describe, entries};
@@ -32,7 +33,8 @@ use crate::output::{Line, to_stdout};
   skep setup a --domain swarm.example.com --account ada --backup s3:https://s3.example.com/backups")]
 pub struct Setup {
     /// USER@HOST, USER@HOST:PORT, or a name from ~/.ssh/config
-    #[arg(required = true, num_args = 1..=100, value_name = "HOST", value_parser = parse_destination, value_hint = ValueHint::Hostname)]
+    #[arg(required = true, num_args = 1..=100, value_name = "HOST")]
+    #[arg(value_parser = parse_destination, value_hint = ValueHint::Hostname)]
     hosts: Vec<String>,
     /// Number of managers [default: 3, or 1 with fewer hosts]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -40,6 +42,9 @@ pub struct Setup {
     /// Network between the hosts [default: a private one that works, else the public addresses]
     #[arg(long, value_name = "CIDR")]
     subnet: Option<Ipv4Net>,
+    /// Remove this node, which is down for good, from the swarm; may be repeated
+    #[arg(long, value_name = "NODE")]
+    forget: Vec<String>,
     /// Stop and disable dockerd, with its containers; its data stays on disk. `skep takeover` brings them along
     #[arg(long)]
     replace_docker: bool,
@@ -47,6 +52,10 @@ pub struct Setup {
     fleet: FleetFlags,
     #[command(flatten)]
     extras: ExtraFlags,
+}
+
+fn is_named(node: &Value, name: &str) -> bool {
+    node["ID"] == name || node["Description"]["Hostname"] == name
 }
 
 fn first_manager(hosts: &[Host]) -> Option<&Host> {
@@ -57,12 +66,13 @@ impl Setup {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let mut extras = self.extras.read()?;
         let mut hosts = self.fleet.connect(&self.hosts).await?;
-        self.fleet.check_name(&hosts)?;
+
         for host in hosts.iter_mut().filter(|host| !host.facts.has_dockerd) {
             if host.get("/_ping").await.is_ok() {
                 host.facts.member = host.member().await?;
             }
         }
+        self.fleet.check_name(&hosts)?;
         let data_path = match first_manager(&hosts) {
             Some(manager) => serde_json::from_value(manager.get("/swarm").await?["DataPathPort"].take())?,
             None => DATA_PATH_PORT,
@@ -70,7 +80,11 @@ impl Setup {
         let ports = network::ports(data_path);
         let addresses = self.check(&hosts, &ports).await?;
         let entries = self.entries(&hosts).await.context("nothing was changed")?;
-        if entries.contains(&Entry::Init) && !self.fleet.yes && !self.fleet.dry_run {
+        let is_unused = match first_manager(&hosts) {
+            Some(manager) => manager.list("/services").await?.is_empty(),
+            None => true,
+        };
+        if is_unused && !self.fleet.yes && !self.fleet.dry_run {
             extras.ask()?;
         }
 
@@ -80,7 +94,14 @@ impl Setup {
             .zip(&entries)
             .map(|((host, address), entry)| describe(&host.facts, *address, *entry));
         println!("\nThe plan for the swarm {}:", self.fleet.name);
-        to_stdout(&Vec::from_iter(steps.chain(extras.describe()).map(|step| Line::text(&format!("  {step}")))));
+        to_stdout(&Vec::from_iter(
+            self.forget
+                .iter()
+                .map(|node| format!("remove the dead node {node}"))
+                .chain(steps)
+                .chain(extras.describe())
+                .map(|step| Line::text(&format!("  {step}"))),
+        ));
         if self.fleet.dry_run {
             return Ok(());
         }
@@ -91,7 +112,7 @@ impl Setup {
             self.form_swarm(&mut hosts, &addresses, &ports).await?;
             let manager = first_manager(&hosts).context("no host has become a manager")?;
             // A new connection, which has the user's new group.
-            let mut api = self.fleet.remember(manager)?;
+            let mut api = self.fleet.remember(manager).await?;
             let _connection = api.share_ssh_connection()?;
             try_network(&api, &hosts).await?;
             extras.apply(&api, &self.fleet.name).await
@@ -109,7 +130,11 @@ impl Setup {
     async fn check(&self, hosts: &[Host], ports: &[Port]) -> anyhow::Result<Vec<Ipv4Addr>> {
         let mut remarks = Remarks::default();
         for host in hosts.iter().filter(|host| host.facts.has_dockerd && !self.replace_docker) {
-            remarks.refusals.push(format!("{0}: it has dockerd. `skep takeover {0}` moves its containers and data; --replace-docker only stops them", host.facts.destination));
+            remarks.refusals.push(format!(
+                "{0}: it has dockerd. `skep takeover {0}` moves its containers \
+                and data; --replace-docker only stops them",
+                host.facts.destination
+            ));
         }
         fleet::examine(hosts, &mut remarks).await?;
         let mut tried = Vec::new();
@@ -129,15 +154,43 @@ impl Setup {
         fleet::refuse(&remarks.refusals).and(Ok(addresses))
     }
 
+    fn forgets(&self, node: &Value) -> bool {
+        node["Status"]["State"] != "ready" && self.forget.iter().any(|name| is_named(node, name))
+    }
+
+    async fn forget_nodes(&self, manager: &Host) -> anyhow::Result<()> {
+        for node in manager.list("/nodes").await?.iter().filter(|node| self.forgets(node)) {
+            let path = format!("/nodes/{}", text(&node["ID"]));
+            manager.update(&path, |spec| spec["Role"] = "worker".into()).await?;
+            let removal = Request::Call { method: "DELETE".into(), path, body: Value::Null };
+            retry(Duration::from_secs(15), async || manager.tell(removal.clone()).await).await?;
+        }
+        Ok(())
+    }
+
     async fn entries(&self, hosts: &[Host]) -> anyhow::Result<Vec<Entry>> {
-        let nodes = match first_manager(hosts) {
+        let mut nodes = match first_manager(hosts) {
             Some(manager) => manager.list("/nodes").await?,
             None => Vec::new(),
         };
+        for name in &self.forget {
+            let is_up = |node: &Value| {
+                is_named(node, name)
+                    && !self.forgets(node)
+                    && hosts
+                        .iter()
+                        .all(|host| host.facts.member.as_ref().is_none_or(|member| node["ID"] != member.node_id))
+            };
+            ensure!(!nodes.iter().any(is_up), "the node {name} is not down, so it is not forgotten");
+        }
+        nodes.retain(|node| !self.forgets(node));
         entries(&facts(hosts), &nodes, self.managers.map(usize::from)).map_err(anyhow::Error::msg)
     }
 
     async fn form_swarm(&self, hosts: &mut [Host], addresses: &[Ipv4Addr], ports: &[Port]) -> anyhow::Result<()> {
+        if let Some(manager) = first_manager(hosts) {
+            self.forget_nodes(manager).await?;
+        }
         fleet::open_firewalls(hosts, addresses, ports, true).await?;
         each(hosts.iter_mut().filter(|host| host.facts.member.is_none() || !host.facts.may_use_socket), async |host| {
             say(&format!("Installing and starting skep on {}", host.facts.destination));

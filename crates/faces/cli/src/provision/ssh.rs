@@ -54,7 +54,7 @@ impl Ssh {
         let script = format!("export PATH=$PATH:/usr/sbin:/sbin:/usr/local/bin\n{script}");
         let mut ssh = Command::new("ssh");
         ssh.args(self.options.iter().flat_map(|option| ["-o", option]));
-        ssh.args(["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveCountMax=24", "--"]);
+        ssh.args(["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveCountMax=8", "--"]);
         ssh.args([format!("ssh://{}", self.destination), format!("{sudo}sh -c {}", quoted(&script))]);
         let mut child = ssh
             .stdin(Stdio::piped())

@@ -32,13 +32,14 @@ use crate::context::Daemon;
   skep takeover root@manager --back")]
 pub struct Takeover {
     /// A manager, as USER@HOST or a name from ~/.ssh/config [default with --back and --finish: the current swarm's]
-    #[arg(value_parser = parse_destination, value_hint = ValueHint::Hostname, required_unless_present_any = ["back", "finish"])]
+    #[arg(value_parser = parse_destination, value_hint = ValueHint::Hostname)]
+    #[arg(required_unless_present_any = ["back", "finish"])]
     manager: Option<String>,
     /// How SSH reaches a node; may be repeated [default: the manager's user at the node's address]
     #[arg(long = "host", value_name = "NODE=USER@HOST", value_parser = parse_host)]
     hosts: Vec<(String, String)>,
     /// Go on without this node, which is down; its data stays behind
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["back", "finish"])]
+    #[arg(long, value_name = "NODE")]
     leave_out: Vec<String>,
     /// File with the key of `docker swarm unlock-key`, if Docker's managers are locked
     #[arg(long, value_name = "FILE")]
@@ -71,7 +72,7 @@ impl Takeover {
         if is_docker_off && let Some(host) = run.hosts.iter().find(|host| host.facts.is_docker_unit_active) {
             bail!(
                 "dockerd was started by hand on {}, so it is not known which engine has the newer data. If Docker has it, \
- remove /etc/skep/takeover.json on every host. Otherwise stop dockerd",
+                 remove /etc/skep/takeover.json on every host. Otherwise stop dockerd",
                 host.facts.destination
             );
         }
@@ -103,6 +104,20 @@ impl Takeover {
         self.hosts.iter().find(|(node, _)| names.contains(&node.as_str())).map(|(_, destination)| destination.clone())
     }
 
+    fn is_left_out(&self, host: &HostPlan) -> bool {
+        self.leave_out.contains(&host.hostname) || self.leave_out.contains(&host.node_id)
+    }
+
+    fn leave_hosts_out(&self, record: &mut Record) -> anyhow::Result<Vec<String>> {
+        let mut sentences = Vec::new();
+        while record.stage != Stage::Returned
+            && let Some(position) = record.plan.hosts.iter().position(|host| self.is_left_out(host))
+        {
+            sentences.extend(record.leave_out(position).map_err(anyhow::Error::msg)?);
+        }
+        Ok(sentences)
+    }
+
     /// Returns the hosts in the order of the plan, and their newest record.
     async fn connect(&self) -> anyhow::Result<(Vec<Host>, Record)> {
         let manager = match &self.manager {
@@ -112,7 +127,21 @@ impl Takeover {
                 .context("name a manager")?,
         };
         let first = self.fleet.connect(&[manager]).await?.remove(0);
-        let (position, mut destinations) = match first.ask::<Option<Record>>(Request::ReadRecord).await? {
+        let mut first_record: Option<Record> = first.ask(Request::ReadRecord).await?;
+        if let Some(record) = &mut first_record {
+            for lost in
+                record.plan.hosts.iter().filter(|host| self.is_left_out(host) && record.stage != Stage::Returned)
+            {
+                say(&format!("Checking that {} is down", lost.hostname));
+                ensure!(
+                    !self.fleet.reaches(&lost.destination).await?,
+                    "{} is up, so its tasks would run twice: it cannot be left out",
+                    lost.hostname
+                );
+            }
+            self.leave_hosts_out(record)?;
+        }
+        let (position, mut destinations) = match first_record {
             Some(Record { plan, stage, .. }) if stage != Stage::Returned => {
                 let has_address = |host: &HostPlan| {
                     host.address.parse().is_ok_and(|address| first.facts.addresses.contains(&address))
@@ -130,12 +159,16 @@ impl Takeover {
         destinations.remove(position);
         let others = self.fleet.connect(&destinations).await;
         let mut hosts = others.map_err(|error| {
-            anyhow::anyhow!("{error:#}\nIf SSH reaches a node in another way, add --host NODE=USER@HOST.")
+            anyhow::anyhow!(
+                "{error:#}\nIf SSH reaches a node in another way, add --host NODE=USER@HOST. For a dead one, add \
+                 --leave-out NODE."
+            )
         })?;
         hosts.insert(position, first);
         let records = each(&hosts, async |host| host.ask::<Option<Record>>(Request::ReadRecord).await).await?;
         let none = || Record { serial: 0, stage: Stage::Returned, plan: Plan::default(), specs: BTreeMap::new() };
-        let record = records.into_iter().flatten().max_by_key(|record| record.serial).unwrap_or_else(none);
+        let mut record = records.into_iter().flatten().max_by_key(|record| record.serial).unwrap_or_else(none);
+        crate::stack::warn(&self.leave_hosts_out(&mut record)?);
         let is_in_order =
             record.plan.hosts.iter().map(|host| &host.hostname).eq(hosts.iter().map(|host| &host.facts.hostname));
         ensure!(

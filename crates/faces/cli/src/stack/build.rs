@@ -155,10 +155,11 @@ async fn build_on(
         while let Some(index) = next_job(&jobs) {
             let job = &mut jobs[index];
             (job.row.tone, job.row.text) = (Tone::Busy, "sending the context".to_owned());
+            let store = store_of(&job.builds[0], builds);
             let (api, builds, sender) = (api.clone(), job.builds.clone(), sender.clone());
             let node = node.map(str::to_owned);
             running.push(AbortOnDropHandle::new(tokio::spawn(async move {
-                let result = run(&api, node.as_deref(), &builds, pull, index, &sender).await;
+                let result = run(&api, node.as_deref(), &store, &builds, pull, index, &sender).await;
                 let _ = sender.send((index, News::Ended(result))).await;
             })));
         }
@@ -198,10 +199,26 @@ async fn build_on(
     Ok(images)
 }
 
+/// Returns the name of the store for a build's files. Builds that send the same files share it.
+fn store_of(build: &Build, all: &[Build]) -> String {
+    let has_usual_files = |build: &Build| {
+        let has_more = build.additional_contexts.values().any(|context| matches!(context, Context::Folder(_)));
+        !has_more
+            && (build.dockerfile.is_empty()
+                || !crate::system::to_native(&format!("{}.dockerignore", build.dockerfile)).exists())
+    };
+    all.iter()
+        .find(|other| other.context == build.context && has_usual_files(other) && has_usual_files(build))
+        .unwrap_or(build)
+        .image
+        .clone()
+}
+
 /// Runs one build, and gives its result the names of all `builds`.
 async fn run(
     api: &Api,
     node: Option<&str>,
+    store: &str,
     builds: &[Build],
     pull: bool,
     index: usize,
@@ -225,9 +242,8 @@ async fn run(
     if api.is_remote() {
         let (parts, news) = (upload.parts.clone(), news.clone());
         let progress = move |text| _ = news.try_send((index, News::Line(text)));
-        if let Some(listing) = contents::store(api, node, &build.image, move || context::list(&parts), progress).await?
-        {
-            let head = head(&format!("&store={}&listing={listing}", crate::escaped(&build.image)));
+        if let Some(listing) = contents::store(api, node, store, move || context::list(&parts), progress).await? {
+            let head = head(&format!("&store={}&listing={listing}", crate::escaped(store)));
             let answer = api.0.send(head.body(skep_client::empty())?).await.map_err(anyhow::Error::from);
             if !answer.as_ref().is_err_and(contents::were_lost) {
                 response = Some(answer?);

@@ -223,6 +223,10 @@ fn ports(processes: &BTreeMap<u32, Process>) -> Vec<Port> {
         let holder = (inode != 0).then(|| processes.iter().find(|(pid, _)| holds(**pid, inode)));
         let (holder, is_ours) = match holder {
             None => ("the kernel's VXLAN".to_owned(), true),
+            // Newer kernels give such a socket an inode. Root would find any process that has it.
+            Some(None) if protocol == "udp" && nix::unistd::geteuid().is_root() => {
+                ("the kernel's VXLAN".to_owned(), true)
+            }
             Some(None) => ("another program".to_owned(), false),
             Some(Some((pid, process))) => {
                 (format!("{}, process {pid}", process.name), ["skep", "skep-tunnel"].contains(&&*process.name))

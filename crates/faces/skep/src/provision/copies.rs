@@ -94,7 +94,7 @@ pub(super) fn make_room() -> anyhow::Result<Option<PathBuf>> {
 pub(super) fn copy_images(host: &HostPlan) -> anyhow::Result<()> {
     let Engine { client, runtime } = Engine::of_host()?;
     runtime.block_on(Box::pin(async {
-        let store = ImageStore::open(ImageStoreConfig::new(&data_root(), skep_image::no_events())).await?;
+        let store = ImageStore::open(ImageStoreConfig::new(data_root(), skep_image::no_events())).await?;
         for (id, names) in &host.images {
             let load = async {
                 let request = hyper::Request::get(format!("/images/{id}/get"))

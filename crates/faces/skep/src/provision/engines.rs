@@ -140,7 +140,8 @@ pub(super) fn stop_docker() -> anyhow::Result<()> {
 
 pub(super) fn start_docker() -> anyhow::Result<()> {
     shell(
-        "systemctl enable docker.socket || true; systemctl reset-failed docker.service || true; systemctl enable --now docker.service",
+        "systemctl enable docker.socket || true; systemctl reset-failed docker.service || true; systemctl \
+         enable --now docker.service",
     )?;
     retry(START_LIMIT, || Engine::of_host()?.get("/_ping"))
         .map(drop)

@@ -144,7 +144,9 @@ impl Job {
     /// Like [`Self::read_parts`], for files that the client has sent to the store `name`.
     pub(crate) async fn read_stored(self: &Arc<Self>, name: &str, listing: &str) -> Result<super::Definition> {
         let (name, listing) = (name.to_owned(), listing.to_owned());
-        let parts = self.blocking(move |job| Listing::parts(&Arc::new(Contents::open(&job.host, &name)?), &listing));
+        let parts = self.blocking(move |job| {
+            Listing::parts(&Arc::new(Contents::open(&job.host.cache, job.host.tenant.as_ref(), &name)?), &listing)
+        });
         for (name, part) in parts.await? {
             let _ = self.cell(&Source::Local(name)).set(Content::Files(Arc::new(part)));
         }

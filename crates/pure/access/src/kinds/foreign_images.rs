@@ -132,7 +132,8 @@ impl<'a> Known<'a> {
             Some("that can be the id of any image: give its name with a tag")
         } else if found.is_denied {
             Some(
-                "another stack pulls it with a login, and its registry does not give it to you (see --with-registry-auth)",
+                "another stack pulls it with a login, and its registry does not give it to you (see \
+                 --with-registry-auth)",
             )
         } else if has_name && builder(image).is_some() {
             // Another stack's name is a privilege, which an admin has given if the write gets here.

@@ -5,11 +5,12 @@ use std::mem::take;
 
 use super::{Extras, volumes};
 use crate::path::clean;
-use crate::service::{PortConfig, ServiceSpec};
+use crate::service::{KEPT_CONSTRAINTS_LABEL, PortConfig, ServiceSpec};
 
 /// Copies the fields that Docker's API lacks from a service's `present` spec to the `spec` that replaces it. A field
 /// goes when its port, network or volume goes. `id_of` returns the id of the network that a client named.
 pub fn carry_over(spec: &mut ServiceSpec, present: &ServiceSpec, id_of: &dyn Fn(&str) -> Option<String>) {
+    carry_constraints(spec, present);
     let container = &mut spec.task.container;
     let mounts = &container.mounts;
     let is_mounted = |path: &str| mounts.iter().any(|mount| clean(&mount.target) == clean(path));
@@ -34,6 +35,21 @@ pub fn carry_over(spec: &mut ServiceSpec, present: &ServiceSpec, id_of: &dyn Fn(
     }
     if let (Some(endpoint), Some(earlier)) = (&mut spec.endpoint, &present.endpoint) {
         carry_addresses(&mut endpoint.ports, &earlier.ports);
+    }
+}
+
+/// Keeps the constraints by which a takeover holds a service with its data. A stack's file has neither them nor their
+/// label, while `--constraint-rm` leaves the label.
+fn carry_constraints(spec: &mut ServiceSpec, present: &ServiceSpec) {
+    let Some(kept) = present.labels.get(KEPT_CONSTRAINTS_LABEL) else { return };
+    let names_node = spec
+        .task
+        .constraints()
+        .any(|constraint| constraint.starts_with("node.id") || constraint.starts_with("node.hostname"));
+    if !names_node && !spec.labels.contains_key(KEPT_CONSTRAINTS_LABEL) {
+        let still_kept = present.task.constraints().filter(|constraint| kept.split(',').any(|own| own == *constraint));
+        spec.task.placement.get_or_insert_default().constraints.extend(still_kept.cloned());
+        spec.labels.insert(KEPT_CONSTRAINTS_LABEL.to_owned(), kept.clone());
     }
 }
 

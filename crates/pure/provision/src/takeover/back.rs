@@ -42,7 +42,8 @@ pub fn transfers(
     Ok(transfers)
 }
 
-/// If nothing has run in skep, dockerd's data is current. New tasks need it under its new names, and on all their hosts.
+/// If nothing has run in skep, dockerd's data is current. New tasks need it under its new names, and on all their
+/// hosts.
 pub fn transfers_before_start(plan: &Plan) -> Vec<Transfer> {
     let mut transfers = Vec::new();
     for (from, host) in plan.hosts.iter().enumerate() {

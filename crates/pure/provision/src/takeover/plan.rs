@@ -41,8 +41,14 @@ pub fn plan(survey: &Survey) -> Plan {
         let own = &mut plan.hosts[position];
         own.bytes += own.volumes.iter().filter_map(|volume| host.filled.get(volume.source.as_ref()?)).sum::<u64>();
         if own.bytes + SPARE_BYTES > host.free_bytes {
-            plan.remarks.refusals.push(format!("{}: the copies need {} MiB, and {} has {}. Free some, or name another data-root in /etc/skep/daemon.json",
-own.hostname, (own.bytes + SPARE_BYTES) >> 20, host.skep_root, host.free_bytes >> 20));
+            plan.remarks.refusals.push(format!(
+                "{}: the copies need {} MiB, and {} has {}. Free some, or \
+                name another data-root in /etc/skep/daemon.json",
+                own.hostname,
+                (own.bytes + SPARE_BYTES) >> 20,
+                host.skep_root,
+                host.free_bytes >> 20
+            ));
         }
     }
     plan
@@ -104,6 +110,16 @@ fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
         } else if let Some(volume) = left {
             remarks.notes.push(format!("The {subject} stays behind, with its copy of the volume {volume}."));
         } else {
+            let anonymous = volumes::mounted(container).filter(|mount| {
+                name(mount).len() == services::ANONYMOUS_NAME_BYTES && host.filled.contains_key(name(mount))
+            });
+            remarks.notes.extend(anonymous.map(|mount| {
+                format!(
+                    "The {subject} keeps its anonymous volume at \
+                {}, but a later `docker compose down` would leave that behind.",
+                    text(&mount["Destination"])
+                )
+            }));
             own.containers.push(name(container).to_owned());
             own.running.extend(volumes::runs(container).then(|| name(container).to_owned()));
         }
@@ -129,7 +145,11 @@ fn refuse_plugins(survey: &Survey, host: &HostSurvey, plan: &mut Plan) {
     for (kind, object, driver) in drivers {
         let driver = text(driver).trim_end_matches(":latest");
         if host.plugins.iter().any(|plugin| name(plugin).trim_end_matches(":latest") == driver) {
-            plan.remarks.refusals.push(format!("{kind} {} on {hostname}: it needs the plugin {driver}, and skep runs no plugin images. Use another driver", name(object)));
+            plan.remarks.refusals.push(format!(
+                "{kind} {} on {hostname}: it needs the plugin {driver}, and \
+                skep runs no plugin images. Use another driver",
+                name(object)
+            ));
         }
     }
     if items(&host.info["SecurityOptions"]).contains(&json!("name=userns")) {

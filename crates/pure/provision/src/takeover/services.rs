@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use skep_model::service::JOB_COMPLETED_LABEL;
+use skep_model::service::{JOB_COMPLETED_LABEL, KEPT_CONSTRAINTS_LABEL};
 use skep_model::storage::{is_system_path, is_within};
 
-use super::types::{Object, Plan, Survey};
+use super::types::{HostPlan, Object, Plan, Survey};
 use super::volumes;
 use crate::json::{items, name, push, text};
 
@@ -18,6 +18,10 @@ pub(super) fn running_tasks(service: &Value, tasks: &[Value]) -> usize {
         task["Status"]["State"] == "running" && task["DesiredState"] != "shutdown" && task["DesiredState"] != "remove"
     })
     .count()
+}
+
+fn mounts_of(service: &Value) -> &[Value] {
+    items(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"])
 }
 
 struct Draft<'a> {
@@ -44,9 +48,33 @@ pub(super) fn add_all(survey: &Survey, per_host: &BTreeSet<&str>, plan: &mut Pla
         let containers = Vec::from_iter(
             volumes::running(survey).filter(|(_, container)| volumes::service_of(container) == service["ID"].as_str()),
         );
-        let hosts = containers.iter().map(|(position, _)| *position).collect();
+        let mut hosts = BTreeSet::new();
+        for (position, _) in &containers {
+            hosts.insert(*position);
+            *plan.hosts[*position].tasks.entry(name(service).to_owned()).or_default() += 1;
+        }
+        let mounts = mounts_of(service);
+        if hosts.is_empty() {
+            let has_data = |host: &HostPlan| {
+                host.volumes.iter().any(|volume| mounts.iter().any(|mount| mount["Source"] == volume.name))
+            };
+            hosts.extend((0..plan.hosts.len()).filter(|position| has_data(&plan.hosts[*position])));
+        }
+        let is_owned = |other: &Value, mount: &Value| {
+            other["Spec"]["Mode"]["Replicated"].is_object()
+                && mounts_of(other)
+                    .iter()
+                    .any(|own| own["Type"] == "volume" && own["ReadOnly"] != true && own["Source"] == mount["Source"])
+        };
+        if mounts
+            .iter()
+            .any(|mount| !is_owned(service, mount) && survey.services.iter().any(|other| is_owned(other, mount)))
+        {
+            plan.guests.insert(text(&service["ID"]).to_owned());
+        }
         let mut draft = Draft { survey, service, containers, hosts, spec: service["Spec"].clone(), plan };
         draft.check();
+        draft.keep_ended();
         draft.keep_ports();
         draft.name_anonymous_volumes();
         if service["Spec"]["Mode"]["Replicated"].is_object() {
@@ -63,7 +91,7 @@ pub(super) fn add_all(survey: &Survey, per_host: &BTreeSet<&str>, plan: &mut Pla
 
 impl<'a> Draft<'a> {
     fn mounts(&self) -> &'a [Value] {
-        items(&self.service["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"])
+        mounts_of(self.service)
     }
 
     fn note(&mut self, text: &str) {
@@ -99,6 +127,30 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// A migration or a seed is often a service that is not restarted. It must not run a second time.
+    fn keep_ended(&mut self) {
+        let given = &self.service["Spec"];
+        if !self.containers.is_empty() || given["Mode"]["Replicated"]["Replicas"] == 0 {
+            return;
+        }
+        let tasks = self.survey.tasks.iter().filter(|task| task["ServiceID"] == self.service["ID"]);
+        let state = tasks.max_by_key(|task| text(&task["CreatedAt"])).map_or("", |task| text(&task["Status"]["State"]));
+        let has_ended = matches!(
+            (text(&given["TaskTemplate"]["RestartPolicy"]["Condition"]), state),
+            ("none", "complete" | "failed") | ("on-failure", "complete")
+        );
+        if self.service["JobStatus"].is_object() {
+            if state != "complete" {
+                self.note("is a job that has not completed. It runs again only at its next update");
+            }
+        } else if has_ended && given["Mode"]["Replicated"].is_object() {
+            self.spec["Mode"]["Replicated"]["Replicas"] = 0.into();
+            self.note("has run to its end. It gets 0 replicas, so that it does not run again");
+        } else {
+            self.note("has no running task now. skep will start it, and the takeover does not wait for that");
+        }
+    }
+
     /// Docker has the ports that it chose only beside the spec.
     fn keep_ports(&mut self) {
         let is_chosen = |port: &Value| port["PublishedPort"].is_null() && port["PublishMode"] != "host";
@@ -119,7 +171,10 @@ impl<'a> Draft<'a> {
                 continue;
             }
             if self.service["Spec"]["Mode"]["Replicated"]["Replicas"] != 1 {
-                self.note(&format!("starts with empty anonymous volumes at {target}, as after any restart. The old ones are copied, and unused"));
+                self.note(&format!(
+                    "starts with empty anonymous volumes at {target}, as after any restart. \
+                    The old ones are copied, and unused"
+                ));
                 continue;
             }
             let new = format!("{}_{old:.12}", name(self.service));
@@ -130,7 +185,8 @@ impl<'a> Draft<'a> {
             *list = items(list).iter().filter(|given| given["Target"] != target).cloned().collect();
             push(list, json!({ "Type": "volume", "Source": new, "Target": target }));
             self.note(&format!(
-                "has data in an anonymous volume at {target}. It gets the volume {new} there: add that to your file"
+                "has data in an anonymous volume at {target}. It gets the volume {new} there: mount that in \
+                 your file, with `external: true`"
             ));
         }
     }
@@ -151,10 +207,13 @@ impl<'a> Draft<'a> {
         if pinned != self.spec
             && written.iter().any(|mount| is_folder(mount) || per_host.contains(text(&mount["Source"])))
         {
+            let constraints = |spec: &Value| items(&spec["TaskTemplate"]["Placement"]["Constraints"]).to_vec();
+            let added = constraints(&pinned).split_off(constraints(&self.spec).len());
             self.spec = pinned.clone();
+            self.spec["Labels"][KEPT_CONSTRAINTS_LABEL] = Vec::from_iter(added.iter().map(text)).join(",").into();
             self.note("writes to data that is on its present hosts, and gets a constraint for them");
         }
-        if !self.containers.is_empty() {
+        if !self.hosts.is_empty() {
             let request = if written.iter().any(is_volume) { pinned } else { self.spec.clone() };
             self.plan.specs_for_return.push(Object { id: text(&self.service["ID"]).to_owned(), request });
         }

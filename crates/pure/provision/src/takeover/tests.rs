@@ -73,3 +73,24 @@ fn a_moved_volume_returns_only_if_its_home_is_known() {
     let found = transfers(&plan, &held, Some(&[("data".to_owned(), 2)].into())).unwrap();
     assert_eq!(Vec::from_iter(found.iter().map(|transfer| (transfer.from, transfer.to))), [(2, 1)]);
 }
+
+#[test]
+fn a_service_waits_for_the_data_of_a_host_that_is_left_out() {
+    let mut record = Record { serial: 1, stage: Stage::Joining, plan: plan(&swarm(&[1])), specs: Default::default() };
+    record.leave_out(2).unwrap();
+    assert!(constraints(&record.plan.objects.services[0]).is_null());
+    record.leave_out(1).unwrap();
+    assert_eq!(constraints(&record.plan.objects.services[0]), &json!(["node.id == id1"]));
+}
+
+#[test]
+fn a_service_that_has_run_to_its_end_stays_ended_and_returns_to_its_data() {
+    let mut survey = swarm(&[]);
+    survey.hosts[1..].iter_mut().for_each(|host| host.volumes.clear());
+    survey.services[0]["Spec"]["Mode"]["Replicated"]["Replicas"] = 1.into();
+    survey.services[0]["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"] = "none".into();
+    survey.tasks.push(json!({ "ServiceID": "db", "Status": { "State": "complete" } }));
+    let plan = plan(&survey);
+    assert_eq!(plan.objects.services[0].request["Mode"]["Replicated"]["Replicas"], 0);
+    assert_eq!(constraints(&plan.specs_for_return[0]), &json!(["node.id == id0"]));
+}

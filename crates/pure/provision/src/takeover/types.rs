@@ -51,6 +51,8 @@ pub struct Plan {
     pub running: BTreeMap<String, usize>,
     /// The specs with which dockerd starts the replicated services again, each where its data is.
     pub specs_for_return: Vec<Object>,
+    /// Ids of the services that mount another's volume. They start later, so that they make no second copy of it.
+    pub guests: BTreeSet<String>,
     pub remarks: Remarks,
 }
 
@@ -70,6 +72,8 @@ pub struct HostPlan {
     /// Names of the plain containers, oldest first, and of those that run.
     pub containers: Vec<String>,
     pub running: Vec<String>,
+    /// The number of running tasks here, by the service's name.
+    pub tasks: BTreeMap<String, usize>,
     /// The room that volumes and images need.
     pub bytes: u64,
 }

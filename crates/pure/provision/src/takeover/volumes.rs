@@ -53,7 +53,12 @@ pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a st
                 continue;
             }
             kept.extend(with_files);
-            let mut request = json!({ "Name": volume, "Driver": copy["Driver"], "Labels": copy["Labels"], "DriverOpts": copy["Options"] });
+            let mut request = json!({
+                "Name": volume,
+                "Driver": copy["Driver"],
+                "Labels": copy["Labels"],
+                "DriverOpts": copy["Options"],
+            });
             if is_local && is_per_host {
                 request["Labels"]["skep.volume.scope"] = "node".into();
             }
@@ -66,11 +71,15 @@ pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a st
         }
         if !outdated.is_empty() {
             let used = Vec::from_iter(users.iter().map(|position| plan.hosts[*position].hostname.as_str())).join(", ");
-            plan.remarks.notes.push(format!("The volume {volume} is taken from {used}, where it is in use. Outdated copies stay with dockerd on {}.", outdated.join(", ")));
+            plan.remarks.notes.push(format!(
+                "The volume {volume} is taken from {used}, where it is in use. \
+                Outdated copies stay with dockerd on {}.",
+                outdated.join(", ")
+            ));
         } else if kept.len() > 1 && !is_per_host {
             plan.remarks.notes.push(format!(
                 "The volume {volume} has data on {}, and no running task tells which is current. All are copied; \
- `skep volume inspect {volume}` then says how to choose.",
+                 `skep volume inspect {volume}` then says how to choose.",
                 kept.join(", ")
             ));
         }

@@ -30,9 +30,8 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
         return Ok(());
     }
     if let Some(transfers) = transfers {
-        say(
-            "ALL CONTAINERS STOP, and start under Docker as they were before the takeover. Only volumes keep what is newer.",
-        );
+        say("ALL CONTAINERS STOP, and start under Docker as they were before the takeover. Only volumes \
+             keep what is newer.");
         run.flags.confirm()?;
         mirror(run, &transfers, false).await?;
         run.enter(Stage::Returning(transfers)).await?;
@@ -71,7 +70,9 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
     run.unpause().await?;
     for (host, plan) in run.planned() {
         for container in &plan.running {
-            if let Err(error) = host.post(&format!("/containers/{container}/start"), Value::Null).await {
+            // dockerd attaches to an overlay only once its node has a session.
+            let start = async || host.post(&format!("/containers/{container}/start"), Value::Null).await;
+            if let Err(error) = retry(PATIENCE / 4, start).await {
                 say(&format!("{error:#}"));
             }
         }
@@ -103,18 +104,21 @@ async fn choose_transfers(run: &Run<'_>) -> anyhow::Result<Vec<Transfer>> {
             None
         }
     };
-    for (host, own) in run.planned() {
+    let transfers = takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)?;
+    for (position, (host, own)) in run.planned().enumerate() {
+        let returns = |volume: &str| {
+            transfers.iter().any(|transfer| transfer.from == position && transfer.volume == volume)
+                || own.volumes.iter().any(|planned| planned.name == volume)
+        };
         let listed = host.get("/volumes").await.unwrap_or_default();
-        for new in
-            skep_provision::json::items(&listed["Volumes"]).iter().map(name).filter(|volume| !names.contains(*volume))
-        {
+        for new in skep_provision::json::items(&listed["Volumes"]).iter().map(name).filter(|volume| !returns(volume)) {
             say(&format!(
                 "The volume {new} on {} is newer than the takeover, and stays in skep's data root.",
                 own.hostname
             ));
         }
     }
-    takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)
+    Ok(transfers)
 }
 
 /// Returns the position of each volume's home, and tells the user what else has changed.
@@ -137,15 +141,23 @@ async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<Stri
     let mut homes = BTreeMap::new();
     for node in &nodes {
         let hostname = text(&node["Description"]["Hostname"]);
-        let position = position(node).with_context(|| {
-            format!("{hostname} has joined since the takeover, and would go on running: drain and remove it first")
-        })?;
-        homes.extend(
-            volumes
-                .iter()
-                .filter(|volume| volume["HomeID"] == node["ID"])
-                .map(|volume| (name(volume).to_owned(), position)),
-        );
+        let mut at_home = volumes.iter().filter(|volume| volume["HomeID"] == node["ID"]).map(name);
+        let Some(position) = position(node) else {
+            ensure!(
+                node["Status"]["State"] != "ready",
+                "{hostname} is not among Docker's hosts, and would go on running: drain and remove it first"
+            );
+            let is_needed = |volume: &&str| {
+                run.record.plan.hosts.iter().flat_map(|host| &host.volumes).any(|planned| planned.name == *volume)
+            };
+            if let Some(volume) = at_home.find(is_needed) {
+                anyhow::bail!(
+                    "the newest data of the volume {volume} is on {hostname}: start that, or restore the volume first"
+                );
+            }
+            continue;
+        };
+        homes.extend(at_home.map(|volume| (volume.to_owned(), position)));
     }
     for volume in volumes {
         ensure!(volume["Moving"].is_null(), "the volume {} is being moved: wait for the end", name(volume));
@@ -153,7 +165,8 @@ async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<Stri
     if run.record.stage == Stage::Done {
         for service in takeover::changed_services(&run.record, &run.manager().list("/services").await?) {
             say(&format!(
-                "The service {service} was changed, added or removed since the takeover. Docker does not get that change."
+                "The service {service} was changed, added or removed since the takeover. Docker does not \
+                 get that change."
             ));
         }
     }
@@ -183,7 +196,8 @@ async fn carry(run: &Run<'_>, transfer: &Transfer) -> anyhow::Result<()> {
     tokio::try_join!(from.ssh.output(packer), to.ssh.run(&unpack, archive)).map(drop)
 }
 
-/// Starts Docker with its nodes still paused. Left alone, it would place each task on any host, also on an outdated copy.
+/// Starts Docker with its nodes still paused. Left alone, it would place each task on any host, also on an outdated
+/// copy.
 async fn resume(run: &Run<'_>) -> anyhow::Result<()> {
     each(run.planned(), async |(host, _)| {
         host.tell(Request::StartDocker).await?;

@@ -15,7 +15,7 @@ use skep_provision::takeover::{self, HostSurvey, Plan, Stage, Survey};
 use super::run::Run;
 use crate::output::{Line, count, to_stdout};
 use crate::provision::fleet::{self, each, say, tell_all};
-use crate::provision::host::Host;
+use crate::provision::host::{Host, PATIENCE, retry};
 
 pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
     run.flags.check_name(&run.hosts)?;
@@ -59,7 +59,7 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
         join(run).await?;
         run.enter(Stage::Starting).await?;
     }
-    run.flags.remember(run.manager())?;
+    run.flags.remember(run.manager()).await?;
     if run.record.stage == Stage::Starting {
         say("Starting the services");
         start(run).await?;
@@ -219,7 +219,8 @@ async fn prepare(run: &Run<'_>) -> anyhow::Result<()> {
     copy_volumes(run, false).await?;
     let seconds = copy_volumes(run, false).await?.ceil();
     say(&format!(
-        "Ready. ALL CONTAINERS STOP NOW, for as long as they take to stop and start, and {seconds} s to copy the last changes."
+        "Ready. ALL CONTAINERS STOP NOW, for as long as they take to stop and start, and {seconds} s to \
+         copy the last changes."
     ));
     Ok(())
 }
@@ -272,6 +273,9 @@ async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
         run.manager().update(&format!("/nodes/{id}"), |spec| spec.clone_from(&plan.node_spec)).await?;
         node_ids.insert(plan.node_id.clone(), id);
     }
+    if !run.record.plan.guests.is_empty() {
+        start_owners(run, node_ids.clone()).await?;
+    }
     let mut failures: Vec<String> =
         run.manager().ask(Request::CreateObjects { objects: run.record.plan.objects.clone(), node_ids }).await?;
     failures.extend(
@@ -290,5 +294,25 @@ async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
     }
     let services = run.manager().list("/services").await?;
     run.record.specs = services.iter().map(|service| (name(service).to_owned(), service["Spec"].clone())).collect();
+    Ok(())
+}
+
+/// Starts the services without their guests, and gives their volumes time to get a home.
+async fn start_owners(run: &Run<'_>, node_ids: BTreeMap<String, String>) -> anyhow::Result<()> {
+    let plan = &run.record.plan;
+    let mut objects = plan.objects.clone();
+    objects.services.retain(|service| !plan.guests.contains(&service.id));
+    let owners = BTreeSet::from_iter(objects.services.iter().map(|service| name(&service.request).to_owned()));
+    run.manager().tell(Request::CreateObjects { objects, node_ids }).await?;
+    let wanted: usize = owners.iter().filter_map(|service| plan.running.get(service)).sum();
+    // The verification names a task that finds no node.
+    let _ = retry(PATIENCE / 8, async || {
+        ensure!(
+            run.manager().list("/tasks").await?.iter().filter(|task| !text(&task["NodeID"]).is_empty()).count()
+                >= wanted
+        );
+        Ok(())
+    })
+    .await;
     Ok(())
 }

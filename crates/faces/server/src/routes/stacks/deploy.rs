@@ -48,8 +48,10 @@ pub(super) fn routes() -> Vec<Route> {
                 .returns::<CheckReply>(),
         ),
         post("/skep/stacks/{name}/build-hosts", Need::Stack, build_hosts).only_reads().unaudited().manual(
-doc("Takes the placements of services by name, and returns a node that builds for each of their architectures.").returns::<Vec<BuildHost>>()),
-post("/skep/stacks/{name}/plan", Need::Stack, plan)
+            doc("Takes services' placements by name, and returns a builder for each architecture.")
+                .returns::<Vec<BuildHost>>(),
+        ),
+        post("/skep/stacks/{name}/plan", Need::Stack, plan)
             .only_reads()
             .unaudited()
             .body(MAX_BUNDLE_JSON_BYTES)

@@ -1,0 +1,71 @@
+//! Goes on without a host that has died during a takeover. No service starts without the data that it has.
+
+use std::collections::BTreeSet;
+
+use super::types::{Record, Stage};
+use crate::json::{items, name, push, text};
+
+impl Record {
+    /// Removes a host, and puts a manager first. Returns sentences for the user.
+    pub fn leave_out(&mut self, position: usize) -> Result<Vec<String>, String> {
+        let plan = &mut self.plan;
+        let mut order = Vec::from_iter((0..plan.hosts.len()).filter(|other| *other != position));
+        let manager = order
+            .iter()
+            .position(|other| plan.hosts[*other].is_manager())
+            .ok_or("the only manager cannot be left out")?;
+        order.swap(0, manager);
+        let moved = |old: &usize| order.iter().position(|other| other == old);
+        let lost = plan.hosts[position].clone();
+        let is_copying = matches!(self.stage, Stage::Returning(_));
+        if let Stage::Returning(transfers) | Stage::PuttingBack(transfers) = &mut self.stage {
+            transfers.retain(|transfer| transfer.to != position);
+            for transfer in transfers {
+                if is_copying && transfer.from == position {
+                    return Err(format!(
+                        "the newest data of the volume {} is on {}: start it",
+                        transfer.volume, lost.hostname
+                    ));
+                }
+                [transfer.from, transfer.to] = [transfer.from, transfer.to].map(|old| moved(&old).unwrap_or(0));
+            }
+        }
+        plan.hosts = order.iter().map(|old| plan.hosts[*old].clone()).collect();
+        for volume in plan.hosts.iter_mut().flat_map(|host| &mut host.volumes) {
+            volume.also_returns_to = volume.also_returns_to.iter().filter_map(moved).collect();
+        }
+        for (service, running) in &mut plan.running {
+            *running = running.saturating_sub(lost.tasks.get(service).copied().unwrap_or(0));
+        }
+
+        let has_data_there = |source: &str| {
+            let mut own = lost
+                .volumes
+                .iter()
+                .filter(|volume| volume.source.is_some() && volume.request["Labels"]["skep.volume.scope"] != "node");
+            own.any(|volume| {
+                source.split_once("{{").map_or(volume.name == source, |(start, _)| volume.name.starts_with(start))
+            })
+        };
+        let constraint = format!("node.id == {}", lost.node_id);
+        let mut sentences = BTreeSet::from([format!(
+            "{} is left out, and its data stays there. Stop its engine if it comes back.",
+            lost.hostname
+        )]);
+        for service in
+            plan.objects.services.iter_mut().chain(&mut plan.specs_for_return).map(|service| &mut service.request)
+        {
+            let mounts = items(&service["TaskTemplate"]["ContainerSpec"]["Mounts"]);
+            if service["Mode"]["Global"].is_null() && mounts.iter().any(|mount| has_data_there(text(&mount["Source"])))
+            {
+                push(&mut service["TaskTemplate"]["Placement"]["Constraints"], constraint.as_str().into());
+                plan.running.remove(name(service));
+                sentences.insert(format!(
+                    "The service {} has its data there. The constraint '{constraint}' keeps it from starting empty.",
+                    name(service)
+                ));
+            }
+        }
+        Ok(sentences.into_iter().collect())
+    }
+}
