@@ -7,6 +7,10 @@ use skep_model::{labels, settings};
 
 /// Texts in the code that begin like a label and are none.
 const NOT_LABELS: &[&str] = &[
+    "skep.deb",
+    "skep.rpm",
+    "skep.tar.gz",
+    "skep.downloads",
     "skep.cache.v1",
     "skep.cluster.v1",
     "skep.consistency",

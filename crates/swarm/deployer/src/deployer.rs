@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::BoxStream;
 use skep_access::git::check_wish;
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
