@@ -63,7 +63,8 @@ mod tests {
         let search_path = folder.path().to_str().unwrap();
         assert_eq!(
             check(&[Part::Overlays, Part::Volumes, Part::Auto], search_path).unwrap_err().to_string(),
-            "the PATH lacks iperf3 (apt install iperf3), rsync (apt install rsync). Install them, or name other parts"
+            "the PATH lacks iperf3 (apt install iperf3), rsync (apt install rsync), wrk (apt install wrk). \
+             Install them, or name other parts"
         );
         check(&[Part::Services], search_path).unwrap();
     }

@@ -24,6 +24,8 @@ pub(super) fn lay_out(
 ) -> anyhow::Result<PathBuf> {
     let program = to.join("usr/bin/skep");
     put(&program, &fs::read(binary)?, 0o755)?;
+    // The given file need not be executable.
+    let native = if native == binary { &program } else { native };
     let packaging = repository.join("packaging");
     let units = packaging.join("systemd");
     if units.exists() {

@@ -82,7 +82,7 @@ fn a_request_that_was_never_sent_is_told_from_a_lost_one() {
 fn a_host_of_another_kind_is_refused() {
     let mut client = BlockingClient::new("npipe://somewhere", SOON).unwrap();
     let Err(Error::Connect { source, .. }) = client.call("GET", "/", None) else { panic!("not refused") };
-    assert_eq!(source.to_string(), "unix://, tcp:// and ssh:// are understood, not \"npipe://somewhere\"");
+    assert_eq!(source.to_string(), "unix://, tcp://, https:// and ssh:// are understood, not \"npipe://somewhere\"");
 }
 
 #[tokio::test]

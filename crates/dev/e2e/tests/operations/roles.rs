@@ -54,7 +54,7 @@ fn each_role_is_answered_as_the_table_says() {
             routes().iter().flat_map(|row| ["GET", "POST", "PUT", "DELETE"].map(|method| (row, method)))
         {
             let answer = status(&socket, &token, method, &path(row[0]));
-            let is_right = match role == "admin" || row[columns.clone()].contains(&method) {
+            let is_right = match role == "admin" || row[columns.clone()].iter().any(|cell| cell.contains(method)) {
                 true => !matches!(answer, Some(401 | 403)),
                 // The last word of these is taken for a name.
                 false
