@@ -15,7 +15,7 @@ start() {
     runs && return
     if [ "$unit" = skep ]; then set -- skep daemon; else set -- dockerd --exec-opt native.cgroupdriver=cgroupfs; fi
     cd / || exit
-    setsid env -i "PATH=$(cat /etc/units/path):$PATH" "$@" </dev/null >>"/var/lib/$unit.log" 2>&1 &
+    setsid env -i "PATH=$(cat /etc/units/path):/usr/local/bin:/usr/sbin:/usr/bin" "$@" </dev/null >>"/var/lib/$unit.log" 2>&1 &
     echo $! >"/run/$unit.unit"
 }
 stop() {
