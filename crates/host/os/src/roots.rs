@@ -18,5 +18,5 @@ fn of_system() -> Vec<CertificateDer<'static>> {
 fn of_system() -> Vec<CertificateDer<'static>> {
     use rustls_pki_types::pem::PemObject;
     let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| "/etc/ssl/cert.pem".into());
-    CertificateDer::pem_file_iter(file).into_iter().flatten().flatten().collect()
+    CertificateDer::pem_slice_iter(&std::fs::read(file).unwrap_or_default()).flatten().collect()
 }
