@@ -1,4 +1,4 @@
-//! What differs between Linux, macOS and Windows.
+//! The signals, file modes and paths that differ between Linux, macOS and Windows.
 //!
 //! The loader of Compose files knows only paths with slashes, so on Windows it sees `C:\shop` as `/c/shop`.
 

@@ -33,7 +33,7 @@ pub struct Facts {
     /// `[USER@]HOST[:PORT]`, as the user has named it.
     pub destination: String,
     pub hostname: String,
-    /// As `uname -m` has it.
+    /// The processor, as `uname -m` names it.
     pub architecture: String,
     pub user: String,
     pub rights: Rights,

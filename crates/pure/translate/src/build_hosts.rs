@@ -55,7 +55,7 @@ impl Translation {
         images
     }
 
-    /// Of several `build.platforms`, each host builds its own.
+    /// Returns the build for the host's own platform, if `build.platforms` lists several.
     fn for_host(&self, build: &Build, host: &BuildHost) -> Build {
         let tasks =
             self.wish.services.values().map(|wish| &wish.spec.task).filter(|task| task.container.image == build.image);

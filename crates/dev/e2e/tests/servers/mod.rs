@@ -1,4 +1,4 @@
-//! From a laptop to servers: setup, login, slow links, other kinds of hosts, and the takeover of Docker.
+//! Tests of a laptop and its servers: setup, login, slow links, other kinds of hosts, and the takeover of Docker.
 
 mod bare;
 mod kinds;

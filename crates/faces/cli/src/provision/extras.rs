@@ -1,4 +1,4 @@
-//! What `skep setup` sets beside the hosts: the dashboard, backups and alerts.
+//! The optional steps of `skep setup`: the dashboard, backups and alerts.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;

@@ -90,7 +90,7 @@ impl FleetFlags {
         let (mut probed, mut packages, mut refusals) = (Vec::<(Ssh, Facts)>::new(), BTreeMap::new(), Vec::new());
         let kind =
             |facts: &Facts| (!facts.can_provision).then(|| (facts.format.staged_name(), facts.architecture.clone()));
-        // One after the other, because ssh and sudo may ask questions.
+        // Hosts are checked in turn, because ssh and sudo may ask questions.
         for destination in destinations {
             say(&format!("Checking {destination}"));
             let mut ssh = Ssh::new(destination, self.ssh_options()?)?;

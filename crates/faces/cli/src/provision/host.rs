@@ -1,4 +1,4 @@
-//! One host, on which `skep provision` answers requests.
+//! The connection to a host, on which `skep provision` answers requests.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};

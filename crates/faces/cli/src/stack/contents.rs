@@ -97,7 +97,7 @@ pub(super) async fn store(
     list: impl FnOnce() -> io::Result<(Vec<u8>, Contents)> + Send + 'static,
     progress: impl Fn(String) + Send + 'static,
 ) -> anyhow::Result<Option<String>> {
-    // One at a time, so that the next finds what this one has sent.
+    // Uploads take turns, so that the next finds what this one has sent.
     static UPLINK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = UPLINK.lock().await;
     let path = format!("{}/skep/contents{}", crate::tunnel::on(node), query(&[("store", name)]));

@@ -82,7 +82,7 @@ pub(super) fn set_aside(root: &Path) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// What an earlier daemon has left is older than dockerd's data, and must not be taken for it.
+/// Sets an earlier skep's data aside. That is older than dockerd's, and must not be taken for it.
 pub(super) fn make_room() -> anyhow::Result<Option<PathBuf>> {
     engines::separate_configuration()?;
     let root = data_root();

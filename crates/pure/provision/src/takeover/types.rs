@@ -1,4 +1,4 @@
-//! What a takeover reads, plans and remembers. A `Value` is an object of Docker's API.
+//! The survey, the plan and the record of a takeover. A `Value` is an object of Docker's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 

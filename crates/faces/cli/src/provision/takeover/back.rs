@@ -1,4 +1,4 @@
-//! From skep back to Docker, with the data that was written meanwhile.
+//! Returns the hosts to Docker, with the data that was written meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 

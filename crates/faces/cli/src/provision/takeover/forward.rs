@@ -1,4 +1,4 @@
-//! From Docker to skep: plan, prepare, switch, verify.
+//! Moves the hosts from Docker to skep: plan, prepare, switch, verify.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
