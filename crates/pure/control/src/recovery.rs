@@ -89,7 +89,9 @@ pub struct Prepared {
 pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Result<Prepared, Refused> {
     // Such a swarm has no target, schedule or branch, and its workers may be unable to follow a newer format.
     if !old.is_converted() {
-        return Ok(Prepared { view: old.clone(), plan: Vec::new() });
+        let batch = old.in_stored_form(Batch::new(restorer.now, end_sessions(old, ids)))?;
+        let view = if batch.changes.is_empty() { old.clone() } else { applied(old, &batch)? };
+        return Ok(Prepared { view, plan: Vec::new() });
     }
     let until = restorer.source.as_ref().map_or(restorer.now, |source| source.last_moment(restorer.now));
     let mut lineage = old.lineage().successor(base36_25(ids.next_id()), until);
@@ -110,16 +112,29 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
         None => draft.part_from_hosts(),
     }
     draft.drop_work_under_way();
-    draft.end_sessions(ids);
+    draft.changes.extend(end_sessions(old, ids));
     let Draft { mut recovery, mut changes, mut plan, .. } = draft;
     recovery.holds_tasks = recovery.is_fetching();
     plan.extend(recovery.missing.iter().map(|sentence| format!("MISSING: {sentence}")));
     changes.push(old.put(Resource::new(ONLY, recovery)));
     let batch = Batch::new(restorer.now, changes).needing(Format::THIRD);
     let batch = if listings.is_some() { batch.needing_on_workers(Format::THIRD) } else { batch };
+    Ok(Prepared { view: applied(old, &batch)?, plan })
+}
+
+fn applied(old: &View, batch: &Batch) -> Result<View, Refused> {
     let mut store = Store::from(old.clone());
-    store.apply(old.index() + 1, old.term(), &batch)?;
-    Ok(Prepared { view: store.view(), plan })
+    store.apply(old.index() + 1, old.term(), batch)?;
+    Ok(store.view())
+}
+
+/// Ends all sessions, because the backup does not know which of them were revoked after it.
+fn end_sessions(old: &View, ids: &mut dyn IdSource) -> Vec<Change> {
+    let new_key = old.get::<SessionKey>(ONLY).map(|_| {
+        let key = SessionKey(format!("{:032x}{:032x}", ids.next_id(), ids.next_id()));
+        old.put(Resource::new(ONLY, key))
+    });
+    old.all::<OpenSession>().filter_map(|session| old.delete::<OpenSession>(session.name)).chain(new_key).collect()
 }
 
 struct Draft<'a> {
@@ -233,16 +248,6 @@ impl Draft<'_> {
         self.recovery.steps.extend(
             choice.groups.into_iter().map(|volumes| RecoveryStep::new(Work::Restore { volumes, node: node.clone() })),
         );
-    }
-
-    /// The backup does not know which sessions were revoked after it.
-    fn end_sessions(&mut self, ids: &mut dyn IdSource) {
-        let old = self.old;
-        if old.get::<SessionKey>(ONLY).is_some() {
-            let key = SessionKey(format!("{:032x}{:032x}", ids.next_id(), ids.next_id()));
-            self.changes.push(old.put(Resource::new(ONLY, key)));
-        }
-        self.changes.extend(old.all::<OpenSession>().filter_map(|session| old.delete::<OpenSession>(session.name)));
     }
 
     /// An old restore must not replace newer data, and a deploy begins again with new deadlines. A rehearsal does not

@@ -59,6 +59,15 @@ fn check_everything(shell: &Shell, manager: usize, fingerprint: &str) {
     soon(FINGERPRINT, fingerprint);
 }
 
+/// Checks that a restore has ended the open session, and kept all else.
+#[track_caller]
+fn check_restored(shell: &Shell, fingerprint: &str) {
+    shell.soon("get --oauth2-bearer $(cat token) https://localhost:8443/skep/session", "operator:shop");
+    shell.sh(r#"get -Sf -b open -H "X-Skep-CSRF: $(cat open.csrf)" https://localhost:8443/skep/session"#).fails("401");
+    shell.sh(SIGN_IN).ok();
+    check_everything(shell, 1, fingerprint);
+}
+
 /// Checks that users see no trace of the old forms, also after more resources were written.
 #[track_caller]
 fn check_nothing_is_hidden(shell: &Shell) {
@@ -145,7 +154,7 @@ fn a_backup_with_hidden_secrets_is_restored_and_converted() {
     else {
         return;
     };
-    check_everything(&shell, 1, &fingerprint);
+    check_restored(&shell, &fingerprint);
     check_nothing_is_hidden(&shell);
 }
 
@@ -157,7 +166,7 @@ fn a_backup_with_resources_and_a_stack_is_restored_and_converted() {
         shell.sh(&DEPLOY.replace("skep deploy", "$OLD deploy")).ok();
     };
     let Some((shell, _hosts)) = restore(SECOND, fill) else { return };
-    check_everything(&shell, 1, &fingerprint);
+    check_restored(&shell, &fingerprint);
     shell.soon("skep stack ls --format '{{.Name}} {{.Revision}} {{.Tasks}}'", "shop 1 1/1");
 }
 
