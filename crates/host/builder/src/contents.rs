@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use skep_image::SparseWriter;
 
 use crate::cache::{self, Slot};
-use crate::error::{Result, invalid};
+use crate::error::{BuildError, Result, invalid};
 use crate::tenant::{Tenant, scoped};
 
 pub(crate) const DIGEST_BYTES: usize = 32;
@@ -55,11 +55,11 @@ impl Contents {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, flate2::read::MultiGzDecoder::new(upload));
         let mut room = MAX_UPLOAD_BYTES;
         for _ in 0..=MAX_UPLOAD_FILES {
-            if input.fill_buf()?.is_empty() {
+            if input.fill_buf().map_err(unreadable)?.is_empty() {
                 return Ok(());
             }
             let mut length = [0; 8];
-            input.read_exact(&mut length)?;
+            input.read_exact(&mut length).map_err(unreadable)?;
             let length = u64::from_be_bytes(length);
             let Some(rest) = room.checked_sub(length) else { break };
             room = rest;
@@ -99,17 +99,21 @@ impl Contents {
     }
 }
 
+fn unreadable(reason: impl std::fmt::Display) -> BuildError {
+    invalid(format!("cannot read the upload: {reason}"))
+}
+
 /// Returns the digest of what it has written.
-fn receive(mut content: io::Take<impl BufRead>, draft: &Path) -> io::Result<String> {
+fn receive(mut content: io::Take<impl BufRead>, draft: &Path) -> Result<String> {
     let (mut file, mut hasher) = (SparseWriter::new(File::create(draft)?), Sha256::new());
-    while let chunk @ [_, ..] = content.fill_buf()? {
+    while let chunk @ [_, ..] = content.fill_buf().map_err(unreadable)? {
         hasher.update(chunk);
         file.write_all(chunk)?;
         let length = chunk.len();
         content.consume(length);
     }
     if content.limit() > 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
+        return Err(unreadable("it ends within a file"));
     }
     file.finish()?;
     Ok(hex::encode(hasher.finalize()))

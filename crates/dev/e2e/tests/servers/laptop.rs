@@ -61,4 +61,5 @@ services:
     assert!(deploy(2) < LARGE / 20);
     shell.lab.api("POST", "/build/prune?all=1", &Value::Null);
     assert!(deploy(3) > 2 * LARGE);
+    assert_eq!(shell.lab.api("POST", "/skep/contents?store=shop", &"this is not in gzip".into()).0, 400);
 }
