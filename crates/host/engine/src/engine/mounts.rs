@@ -5,6 +5,7 @@ use std::path::Path;
 
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig, MountPoint};
+use skep_model::extras::volumes::is_generated_name;
 use skep_model::path::clean;
 use skep_os::try_blocking;
 
@@ -74,7 +75,8 @@ impl Resolver<'_> {
         }
         for mount in mounts.values().filter(|mount| mount.kind == "volume") {
             self.engine.inner.volumes.reference(&mount.name, self.container.as_str())?;
-            if mount.anonymous {
+            // A container that comes from dockerd mounts its anonymous volumes by name.
+            if is_generated_name(&mount.name) {
                 let volumes = self.engine.inner.volumes.clone();
                 let (mount, labels) = (mount.clone(), config.labels.clone());
                 skep_os::blocking(move || volumes.note_successor(&mount.name, &labels, &mount.destination)).await;

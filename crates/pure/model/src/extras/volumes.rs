@@ -24,6 +24,12 @@ pub fn anonymous(stack: &str, service: &str, target: &str) -> Mount {
     }
 }
 
+/// Whether an engine made up this name for an anonymous volume. Before version 23, dockerd leaves no other sign.
+pub fn is_generated_name(name: &str) -> bool {
+    const DIGITS: usize = 64;
+    name.len() == DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// The name that a deploy gives to the anonymous volume that a container of `docker compose up` has at `target`.
 pub fn successor(container_labels: &Labels, target: &str) -> Option<String> {
     let label = |key: &str| container_labels.get(&format!("com.docker.compose.{key}"));

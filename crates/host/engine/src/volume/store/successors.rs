@@ -6,7 +6,7 @@
 use std::fs;
 
 use skep_model::Labels;
-use skep_model::extras::volumes::successor;
+use skep_model::extras::volumes::{is_generated_name, successor};
 use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
 use skep_os::locked;
 
@@ -21,9 +21,8 @@ impl VolumeStore {
     /// Notes that a container with these labels mounts `volume` at `target`, if a deploy would name that volume.
     pub(crate) fn note_successor(&self, volume: &str, container_labels: &Labels, target: &str) {
         let Some(name) = successor(container_labels, target) else { return };
-        let is_anonymous = self
-            .entry(volume)
-            .is_ok_and(|entry| entry.is_anonymous() && is_plain(entry.driver(), &entry.saved.options));
+        let is_anonymous = is_generated_name(volume)
+            && self.entry(volume).is_ok_and(|entry| is_plain(entry.driver(), &entry.saved.options));
         if !is_anonymous || self.read_successor_note(&name).is_some_and(|noted| noted == volume) {
             return;
         }

@@ -58,8 +58,5 @@ pub(super) fn advice_to_take_over(view: &View, stack: &str) -> String {
     let of_project = servers(view).filter(|(_, plain)| plain.project.as_deref() == Some(stack));
     let names = list(of_project.map(|(_, plain)| &plain.name));
     let stops = if names.is_empty() { String::new() } else { format!("stops {names} and ") };
-    format!(
-        "run `docker compose down` first, without `--volumes`; that {stops}keeps the data for the stack, \
-         but not that of anonymous volumes: name those in the file first, as `external`"
-    )
+    format!("run `docker compose down` first, without `--volumes`; that {stops}keeps the data for the stack")
 }
