@@ -106,9 +106,17 @@ pub(crate) fn choose(known: &mut KnownSwarms, name: Option<&str>) -> anyhow::Res
     known.write()
 }
 
-/// Stores a swarm and chooses it. One that is reached by SSH also becomes a context of the docker CLI.
-pub(crate) fn remember(name: &str, swarm: KnownSwarm) -> anyhow::Result<()> {
+/// Stores a swarm and chooses it.
+pub(crate) fn remember(name: &str, mut swarm: KnownSwarm) -> anyhow::Result<()> {
     let mut known = KnownSwarms::read()?;
+    let earlier = known.swarms.remove(name).filter(|earlier| earlier.id == swarm.id);
+    swarm.hosts.extend(earlier.unwrap_or_default().hosts);
+    insert(&mut known, name, swarm)?;
+    choose(&mut known, Some(name))
+}
+
+/// Adds or replaces a swarm. One that is reached by SSH also becomes a context of the docker CLI.
+pub(crate) fn insert(known: &mut KnownSwarms, name: &str, swarm: KnownSwarm) -> anyhow::Result<()> {
     let is_users_own = contexts().any(|(_, meta)| meta.name == name && !meta.is_skeps());
     if swarm.url.starts_with("ssh://") && !is_users_own {
         let meta = serde_json::json!({
@@ -119,7 +127,7 @@ pub(crate) fn remember(name: &str, swarm: KnownSwarm) -> anyhow::Result<()> {
         store(&meta_folder(name).join("meta.json"), meta.to_string().as_bytes())?;
     }
     known.swarms.insert(name.to_owned(), swarm);
-    choose(&mut known, Some(name))
+    Ok(())
 }
 
 fn meta_folder(name: &str) -> PathBuf {
@@ -193,7 +201,10 @@ impl Daemon {
 
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         with_token(match self.known()? {
-            Some((name, swarm)) => swarm.client(&name)?,
+            Some((name, swarm)) => {
+                crate::other_manager::note_use(&name);
+                swarm.client(&name)?
+            }
             None => self.as_docker_chooses()?,
         })
     }

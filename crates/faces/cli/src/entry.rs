@@ -66,19 +66,17 @@ pub fn print_completion(shell: Shell) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn advice(error: &anyhow::Error) -> Option<&'static str> {
+fn advice(error: &anyhow::Error) -> Option<String> {
     let is_laptop =
         |host: &str| host == crate::context::DEFAULT_HOST || host.starts_with("npipe:") || host.contains("/.docker/");
     match error.downcast_ref()? {
         skep_client::Error::Connect { host, .. } | skep_client::Error::UnknownRequest(host) if is_laptop(host) => {
-            Some("For a swarm on other machines, run `skep setup USER@HOST` or `skep login URL` first.")
+            Some("For a swarm on other machines, run `skep setup USER@HOST` or `skep login URL` first.".to_owned())
         }
         skep_client::Error::Refused { status: hyper::StatusCode::UNAUTHORIZED, .. } => {
-            Some("`skep login` signs in again. A job needs SKEP_TOKEN.")
+            Some("`skep login` signs in again. A job needs SKEP_TOKEN.".to_owned())
         }
-        skep_client::Error::NoAnswer(_) if crate::known_swarms::KnownSwarms::read().ok()?.current.is_some() => {
-            Some("If that manager is down, name another: `skep login ssh://USER@MANAGER --name SWARM`.")
-        }
+        skep_client::Error::NoAnswer(_) => crate::other_manager::switch(),
         _ => None,
     }
 }

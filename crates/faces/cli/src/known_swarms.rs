@@ -2,7 +2,7 @@
 //!
 //! skep has a current one of its own. If it changed docker's, the next `docker compose up` would run in production.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -26,6 +26,8 @@ pub(crate) struct KnownSwarm {
     pub(crate) url: String,
     /// The swarm's id, by which another of its managers is recognised.
     pub(crate) id: String,
+    /// The URLs of all hosts that this machine has reached by SSH, for when `url` is down.
+    pub(crate) hosts: BTreeSet<String>,
     pub(crate) ssh_options: Vec<String>,
     /// A token or a session.
     pub(crate) headers: BTreeMap<String, String>,

@@ -28,6 +28,7 @@ mod login;
 mod logins;
 mod network;
 mod node;
+mod other_manager;
 mod output;
 mod pod;
 mod provision;

@@ -14,7 +14,7 @@ pub(crate) use plain_folder as folder;
 #[cfg(target_os = "linux")]
 pub(crate) use skep_tarball::folder;
 
-pub(crate) use self::own::{Interrupts, interrupts, mode, owner, terminations, unbuffered};
+pub(crate) use self::own::{Interrupts, hangups, interrupts, mode, owner, terminations, unbuffered};
 
 #[cfg(unix)]
 mod own {
@@ -27,6 +27,10 @@ mod own {
 
     pub(crate) fn interrupts() -> io::Result<Interrupts> {
         signal(SignalKind::interrupt())
+    }
+
+    pub(crate) fn hangups() -> io::Result<Interrupts> {
+        signal(SignalKind::hangup())
     }
 
     pub(crate) fn terminations() -> io::Result<Interrupts> {
@@ -53,7 +57,9 @@ mod own {
 
 #[cfg(windows)]
 mod own {
-    pub(crate) use tokio::signal::windows::{CtrlC as Interrupts, ctrl_c as interrupts, ctrl_close as terminations};
+    pub(crate) use tokio::signal::windows::{
+        CtrlC as Interrupts, ctrl_c as interrupts, ctrl_close as hangups, ctrl_close as terminations,
+    };
 
     use super::{File, Metadata, io};
 

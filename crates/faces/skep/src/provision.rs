@@ -8,19 +8,24 @@ mod ports;
 mod rehearsal;
 mod survey;
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
-use skep_provision::protocol::{GREETING, Reply, Request};
+use skep_provision::protocol::{GREETING, MAX_SILENCE, Reply, Request};
 use skep_provision::raft_files::Vault;
 
 use self::engines::{Engine, shell};
 
 /// Time for which a request of an interrupted client may still run.
 const LOCK_PATIENCE: Duration = Duration::from_mins(3);
+
+/// Removes the temporary folders that a power failure has left. A younger one may be that of a client that waits.
+const REMOVE_OLD_PACKAGES: &str = "find /var/lib -maxdepth 1 -type d -name '.skep-??????' -mtime +0 -exec rm -r {} +";
 
 #[derive(Default)]
 struct Session {
@@ -39,17 +44,34 @@ pub(crate) fn run(rehearse: bool) -> anyhow::Result<ExitCode> {
     engines::retry(LOCK_PATIENCE, || {
         lock.try_lock().context("another `skep setup` or `skep takeover` works on this host")
     })?;
+    let _ = shell(REMOVE_OLD_PACKAGES);
     let mut session = Session::default();
     writeln!(std::io::stdout(), "\n{GREETING}")?;
-    for line in std::io::stdin().lines() {
+    for line in requests() {
         // The parser's error could quote a key.
-        let request = serde_json::from_str(&line?)
+        let request = serde_json::from_str(&line)
             .ok()
             .context("its skep does not know this request: use a client of the same version");
         let reply: Reply = request.and_then(|request| session.answer(request)).map_err(|error| format!("{error:#}"));
         writeln!(std::io::stdout(), "{}", json!(reply))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the client's lines, until it ends or falls silent. Any byte counts, since a long line can take long.
+fn requests() -> impl Iterator<Item = String> {
+    BufReader::new(WatchedInput).lines().map_while(Result::ok).filter(|line| !line.is_empty())
+}
+
+/// Standard input, which ends after [`MAX_SILENCE`].
+struct WatchedInput;
+
+impl Read for WatchedInput {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let (input, limit) = (std::io::stdin(), PollTimeout::try_from(MAX_SILENCE).unwrap_or(PollTimeout::MAX));
+        let has_bytes = poll(&mut [PollFd::new(input.as_fd(), PollFlags::POLLIN)], limit)? > 0;
+        Ok(if has_bytes { nix::unistd::read(&input, buffer)? } else { 0 })
+    }
 }
 
 impl Session {

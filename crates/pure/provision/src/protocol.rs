@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,6 +12,12 @@ use crate::takeover::{HostPlan, Objects, Place, Record};
 
 /// The first line of the host. Earlier ones come from a login script.
 pub const GREETING: &str = "skep-provision 1";
+
+/// Interval of the empty lines by which a client shows that it is there.
+pub const HEARTBEAT: Duration = Duration::from_secs(2);
+/// Silence after which a host gives its client up. sshd can keep a dead connection for hours, and no other client could
+/// complete the work meanwhile.
+pub const MAX_SILENCE: Duration = Duration::from_secs(45);
 
 pub type Reply = Result<Value, String>;
 

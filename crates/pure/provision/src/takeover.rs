@@ -12,7 +12,7 @@ mod volumes;
 
 pub use self::back::{changed_services, transfers, transfers_before_start};
 pub use self::plan::{missing_tasks, plan};
-pub use self::services::ANONYMOUS_NAME_BYTES;
+
 pub use self::types::{
     HostPlan, HostSurvey, Object, Objects, Place, Plan, Record, Stage, Survey, Transfer, VolumePlan,
 };

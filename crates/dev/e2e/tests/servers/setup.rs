@@ -2,7 +2,7 @@
 
 use skep_e2e::{SOON, eventually};
 
-use super::bare::{ON_LAPTOP, boot, interrupt, laptop, on, servers};
+use super::bare::{boot, interrupt, laptop, on, servers};
 use crate::deploy::project::{Project, has};
 
 #[test]
@@ -54,7 +54,10 @@ fn an_interrupted_setup_is_repeated_and_the_same_command_adds_and_replaces_hosts
     assert_eq!(shop.tasks("web"), tasks);
     assert_eq!(laptop(&shell, "docker context inspect -f '{{.Name}}'").ok(), "default");
     shell.lab.lab(&["kill", "node1"]).ok();
-    shell.soon(&format!("{ON_LAPTOP} skep login root@server2 --name production; skep stack ls"), "shop");
+    shell.soon("docker -H $HOST2 node ls", "Down");
+    laptop(&shell, "skep stack ls").fails("production is now reached at ssh://root@server");
+    has(&laptop(&shell, "docker -c production node ls; skep stack ls").ok(), &["Down", "shop"]);
+    laptop(&shell, "skep login root@server3 --name production").ok();
 
     shell.sh("skep lab start --name $LAB node1").ok();
     boot(&shell, 1);

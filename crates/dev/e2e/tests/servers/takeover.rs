@@ -6,7 +6,7 @@ use skep_e2e::Registry;
 use skep_e2e::database::{Database, image};
 use skep_e2e::shell::Shell;
 
-use super::bare::{boot, interrupt, laptop, on, servers};
+use super::bare::{ON_LAPTOP, boot, interrupt, laptop, on, servers};
 use crate::deploy::project::has;
 
 const TAKEOVER: &str = "skep takeover -y --timeout 90s root@server1";
@@ -187,4 +187,40 @@ volumes: {{rows: {{external: true}}}}"
     shell.says("docker service inspect -f '{{.Spec.TaskTemplate.Placement}}' a_writer", "node.id ==");
     laptop(&shell, &format!("{without} --back")).ok();
     database.assert_whole();
+}
+
+#[test]
+fn the_switch_outlives_ctrl_c_its_terminal_and_a_connection_that_the_host_still_holds() {
+    let Some(shell) = dockerds(2, "") else { return };
+    let database = swarm_with_database(&shell, "worker");
+    let client = format!("{ON_LAPTOP} echo $$ >client; exec setsid {TAKEOVER} >log 2>&1");
+    let mut client = shell.script(&client).stdin(std::process::Stdio::null()).spawn().expect("sh runs");
+    // The hook holds the switch until the client's connections are dead.
+    on(
+        &shell,
+        2,
+        "sed -i '/^stop() {/a touch /run/stopping; until [ -e /run/go ]; do sleep 0.1; done' /usr/bin/systemctl",
+    );
+    let has_paused = || on(&shell, 2, "ls /run").contains("stopping");
+    skep_e2e::eventually(std::time::Duration::from_mins(5), "the pause", has_paused);
+    on(&shell, 2, "pkill -STOP -P $(cat /run/sshd.pid)");
+    shell.sh("pkill -INT -g $(cat client); pkill -HUP -g $(cat client)").ok();
+    on(&shell, 2, "touch /run/go");
+    let status = client.wait().expect("the client ends");
+    has(&shell.sh("cat log").ok(), &["so the switch goes on", "Connecting again", "Everything runs on skep"]);
+    assert!(status.success());
+    database.assert_whole();
+}
+
+#[test]
+fn an_anonymous_volume_of_compose_reaches_the_stack_that_follows_a_takeover() {
+    let Some(shell) = dockerds(1, "") else { return };
+    shell.write("compose.yaml", "{name: shop, services: {web: {image: busybox, command: sleep 1d, volumes: [/data]}}}");
+    shell
+        .sh("l='-l com.docker.compose'; labels=\"$l.project=shop $l.service=web $l.container-number=1\"
+             docker run -d --name web --stop-signal KILL -v /data $labels busybox sleep 1d
+             docker exec web touch /data/row")
+        .ok();
+    laptop(&shell, &format!("{TAKEOVER}; docker -c production rm -f web; skep deploy --monitor 0s")).ok();
+    assert_eq!(shell.sh("docker exec shop_web.1 ls /data").ok(), "row");
 }

@@ -20,6 +20,8 @@ use crate::api::Api;
 use crate::known_swarms::{KnownSwarm, KnownSwarms, parse_name};
 use crate::output::{Line, to_stderr};
 
+pub(super) const NOTHING_CHANGED: &str = "nothing was changed, because of this:";
+
 #[derive(Args)]
 pub(super) struct FleetFlags {
     /// Name of the swarm on this machine, for `--context`
@@ -63,7 +65,7 @@ pub(super) fn facts(hosts: &[Host]) -> Vec<&Facts> {
 }
 
 pub(super) fn refuse(refusals: &[String]) -> anyhow::Result<()> {
-    ensure!(refusals.is_empty(), "nothing was changed, because of this:\n  {}", refusals.join("\n  "));
+    ensure!(refusals.is_empty(), "{NOTHING_CHANGED}\n  {}", refusals.join("\n  "));
     Ok(())
 }
 
@@ -132,9 +134,11 @@ impl FleetFlags {
     }
 
     /// Makes the swarm the current one, and returns a way to its API.
-    pub(super) async fn remember(&self, manager: &Host) -> anyhow::Result<Api> {
+    pub(super) async fn remember(&self, manager: &Host, hosts: &[Host]) -> anyhow::Result<Api> {
+        let url = |host: &Host| format!("ssh://{}", host.facts.destination);
         let swarm = KnownSwarm {
-            url: format!("ssh://{}", manager.facts.destination),
+            url: url(manager),
+            hosts: hosts.iter().map(url).collect(),
             ssh_options: self.ssh_options()?,
             id: swarm_id(&manager.get("/info").await?).to_owned(),
             ..KnownSwarm::default()

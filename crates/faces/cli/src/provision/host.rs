@@ -1,6 +1,8 @@
 //! The connection to a host, on which `skep provision` answers requests.
 
 use std::io::IsTerminal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -8,11 +10,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use skep_provision::host::{Facts, Member, PROBE, Rights, quoted};
 use skep_provision::json::{items, text};
-use skep_provision::protocol::{GREETING, Reply, Request};
+use skep_provision::protocol::{GREETING, HEARTBEAT, Reply, Request};
 use skep_provision::release::Format;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines, empty};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::downloads::Package;
 use super::ssh::Ssh;
@@ -25,7 +28,10 @@ pub(super) struct Host {
     pub(super) ssh: Ssh,
     /// The format of the package in the working directory of `skep provision`.
     staged: Option<Format>,
-    pipes: Mutex<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
+    input: Arc<Mutex<ChildStdin>>,
+    replies: Mutex<Lines<BufReader<ChildStdout>>>,
+    is_lost: AtomicBool,
+    _heartbeat: AbortOnDropHandle<()>,
     _child: Child,
 }
 
@@ -60,6 +66,18 @@ pub(super) async fn probe(ssh: &mut Ssh) -> anyhow::Result<Facts> {
     Ok(facts)
 }
 
+async fn send_line(input: &Mutex<ChildStdin>, line: &str) -> std::io::Result<()> {
+    let mut input = input.lock().await;
+    input.write_all(format!("{line}\n").as_bytes()).await?;
+    input.flush().await
+}
+
+async fn send_heartbeats(input: Arc<Mutex<ChildStdin>>) {
+    while send_line(&input, "").await.is_ok() {
+        tokio::time::sleep(HEARTBEAT).await;
+    }
+}
+
 impl Host {
     /// Starts the installed skep, or else the one in the package, from a folder that goes when it ends.
     pub(super) async fn open(ssh: Ssh, facts: Facts, package: Option<&Package>) -> anyhow::Result<Self> {
@@ -82,11 +100,15 @@ impl Host {
         let _ = input.write_all(package.map_or(&[], |package| &package.content)).await;
         while let Some(line) = lines.next_line().await? {
             if line == GREETING {
+                let input = Arc::new(Mutex::new(input));
                 return Ok(Self {
                     facts,
                     ssh,
                     staged: package.map(|package| package.format),
-                    pipes: Mutex::new((input, lines)),
+                    _heartbeat: AbortOnDropHandle::new(tokio::spawn(send_heartbeats(input.clone()))),
+                    input,
+                    replies: Mutex::new(lines),
+                    is_lost: AtomicBool::new(false),
                     _child: child,
                 });
             }
@@ -96,16 +118,22 @@ impl Host {
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(&self, request: Request) -> anyhow::Result<T> {
-        let (input, lines) = &mut *self.pipes.lock().await;
+        let mut replies = self.replies.lock().await;
         let exchange = async {
-            input.write_all(format!("{}\n", json!(request)).as_bytes()).await.ok()?;
-            input.flush().await.ok()?;
-            lines.next_line().await.ok()?
+            send_line(&self.input, &json!(request).to_string()).await.ok()?;
+            replies.next_line().await.ok()?
         };
-        let line = exchange.await.ok_or_else(|| Lost(self.ssh.destination.clone()))?;
+        let Some(line) = exchange.await else {
+            self.is_lost.store(true, Ordering::Relaxed);
+            bail!(Lost(self.ssh.destination.clone()));
+        };
         let value =
             serde_json::from_str::<Reply>(&line)?.map_err(|error| anyhow!("{}: {error}", self.ssh.destination))?;
         Ok(serde_json::from_value(value)?)
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
     }
 
     pub(super) async fn tell(&self, request: Request) -> anyhow::Result<()> {

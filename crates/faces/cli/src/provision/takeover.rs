@@ -2,11 +2,12 @@
 
 mod back;
 mod forward;
+mod outage;
 mod run;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueHint};
@@ -15,10 +16,13 @@ use skep_provision::protocol::Request;
 use skep_provision::takeover::{HostPlan, Plan, Record, Stage};
 
 use self::run::Run;
-use super::fleet::{FleetFlags, each, say};
+use super::fleet::{FleetFlags, NOTHING_CHANGED, each, say};
 use super::host::Host;
 use super::ssh::parse_destination;
 use crate::context::Daemon;
+
+/// Time between attempts to connect again. `ufw limit` allows six connections in 30 s.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(7);
 
 /// Move a running Docker Swarm, or one Docker host, to skep on the same machines
 ///
@@ -44,7 +48,7 @@ pub struct Takeover {
     /// File with the key of `docker swarm unlock-key`, if Docker's managers are locked
     #[arg(long, value_name = "FILE")]
     unlock_key_file: Option<PathBuf>,
-    /// Time for the services to run again
+    /// Time for the services to run again, and for a lost host to answer again
     #[arg(long, value_parser = crate::time::seconds, default_value = "5m")]
     timeout: u64,
     /// Return to Docker, with the data that the volumes have now
@@ -67,6 +71,52 @@ impl Takeover {
         let unlock_key = self.unlock_key_file.as_deref().map(crate::credentials::read_secret).transpose()?;
         let (hosts, record) = self.connect().await?;
         let mut run = Run { flags: &self.fleet, hosts, record, unlock_key, timeout: Duration::from_secs(self.timeout) };
+        loop {
+            let result = Box::pin(self.go_on(&mut run)).await;
+            if result.is_ok()
+                || self.fleet.dry_run
+                || !run.record.stage.is_outage()
+                || !run.hosts.iter().any(Host::is_lost)
+            {
+                return result;
+            }
+            say("A connection was lost while the services are down. Connecting again");
+            // Each host serves one client at a time.
+            run.hosts.clear();
+            let (hosts, record) = Box::pin(self.reconnect(run.timeout)).await?;
+            // A laptop that wakes up must not undo what its owner has done from elsewhere.
+            ensure!(
+                record.serial < run.record.serial
+                    || (record.serial, &record.stage) == (run.record.serial, &run.record.stage),
+                "another `skep takeover` has gone on meanwhile, so this one ends"
+            );
+            (run.hosts, run.record) = (hosts, record);
+        }
+    }
+
+    async fn reconnect(&self, limit: Duration) -> anyhow::Result<(Vec<Host>, Record)> {
+        let began = Instant::now();
+        loop {
+            match self.connect().await {
+                Ok(connected) => return Ok(connected),
+                Err(error) => {
+                    let reason = format!("{error:#}").replace(NOTHING_CHANGED, "cannot reach all hosts:");
+                    ensure!(
+                        began.elapsed() < limit,
+                        "{reason}\nTHE SERVICES ARE DOWN. Run the command again to go on."
+                    );
+                    reason.lines().for_each(say);
+                }
+            }
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    /// Works from the stage of the record to the end.
+    async fn go_on(&self, run: &mut Run<'_>) -> anyhow::Result<()> {
+        if !self.fleet.dry_run {
+            outage::protect(&run.record.stage);
+        }
         let is_docker_off =
             matches!(run.record.stage, Stage::Joining | Stage::Starting | Stage::Done | Stage::Finished);
         if is_docker_off && let Some(host) = run.hosts.iter().find(|host| host.facts.is_docker_unit_active) {
@@ -77,18 +127,18 @@ impl Takeover {
             );
         }
         let result = match &run.record.stage {
-            Stage::Done | Stage::Finished if self.finish => return finish(&mut run).await,
+            Stage::Done | Stage::Finished if self.finish => return finish(run).await,
             _ if self.finish => bail!("there is no completed takeover to finish"),
             Stage::Finished => bail!("the takeover was finished, and dockerd's data is set aside"),
             Stage::Returned if self.back => {
                 say("Docker has these hosts; there is nothing to take back.");
                 return Ok(());
             }
-            _ if self.back => Box::pin(back::run(&mut run)).await,
+            _ if self.back => Box::pin(back::run(run)).await,
             Stage::Returning(_) | Stage::PuttingBack(_) | Stage::Resuming => {
                 bail!("the return to Docker was interrupted: add --back to complete it")
             }
-            _ => Box::pin(forward::run(&mut run)).await,
+            _ => Box::pin(forward::run(run)).await,
         };
         let advice = match run.record.stage {
             Stage::Returned => return result,

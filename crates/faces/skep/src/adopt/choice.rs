@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_model::STACK_LABEL;
-use skep_provision::takeover::ANONYMOUS_NAME_BYTES;
+use skep_model::extras::volumes::is_generated_name;
 
 use super::source::{Object, volumes_of};
 
@@ -22,7 +22,7 @@ impl Traces<'_> {
     pub(super) fn may_be_outdated(&self, volume: &Object) -> bool {
         let has_label = |label: &str| volume.request["Labels"][label].is_string();
         let is_mounted_by = |users: &[Value]| users.iter().flat_map(volumes_of).any(|name| name == volume.name);
-        if volume.name.len() == ANONYMOUS_NAME_BYTES && volume.name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if is_generated_name(&volume.name) {
             return false;
         }
         if has_label(STACK_LABEL) || is_mounted_by(self.tasks) {

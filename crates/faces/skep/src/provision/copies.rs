@@ -12,8 +12,9 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 use skep_image::{ImageStore, ImageStoreConfig, ProgressSender};
 use skep_mirror::{Receiver, RoundKind};
+use skep_model::extras::volumes::is_generated_name;
 use skep_os::file::{Durability, write_private};
-use skep_provision::takeover::{ANONYMOUS_NAME_BYTES, HostPlan, Place, Record};
+use skep_provision::takeover::{HostPlan, Place, Record};
 
 use super::engines::{self, Engine, data_root};
 
@@ -136,7 +137,7 @@ impl Mirrors {
         }
         make_parent(&to)?;
         // dockerd removes anonymous volumes with old tasks at any time.
-        if !from.exists() && matches!(&pair.1, Place::Arriving(name) if name.len() == ANONYMOUS_NAME_BYTES) {
+        if !from.exists() && matches!(&pair.1, Place::Arriving(name) if is_generated_name(name)) {
             return Ok(());
         }
         let from = from.canonicalize().context(failure.clone())?;

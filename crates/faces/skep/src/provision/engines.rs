@@ -17,6 +17,10 @@ use crate::options::{OptionFlags, Options};
 pub(super) const SOCKET: &str = "unix:///run/docker.sock";
 pub(super) const START_LIMIT: Duration = Duration::from_mins(3);
 const CALL_LIMIT: Duration = Duration::from_mins(15);
+/// Limit of a script. apt alone may wait ten minutes for its lock.
+const SCRIPT_MINUTES: u32 = 20;
+/// The exit code of `timeout` at its limit.
+const TIMED_OUT: i32 = 124;
 
 /// dockerd makes all of this again when it starts. Its rules would send published ports to addresses that are gone, and
 /// its namespaces hold the ids of overlays.
@@ -84,7 +88,10 @@ pub(super) fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> anyhow::Res
 }
 
 pub(super) fn shell(script: &str) -> anyhow::Result<String> {
-    let output = Command::new("sh").args(["-ec", script]).stdin(Stdio::null()).output().context("cannot run sh")?;
+    let mut command = Command::new("timeout");
+    command.args([&format!("{SCRIPT_MINUTES}m"), "sh", "-ec", script]);
+    let output = command.stdin(Stdio::null()).output().context("cannot run timeout and sh")?;
+    ensure!(output.status.code() != Some(TIMED_OUT), "this has not ended in {SCRIPT_MINUTES} minutes: {script:.200}");
     ensure!(output.status.success(), "{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

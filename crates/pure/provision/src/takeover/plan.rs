@@ -1,6 +1,7 @@
 //! Puts the plan together, and has its parts that concern neither volumes nor services.
 
 use serde_json::{Value, json};
+use skep_model::extras::volumes::is_generated_name;
 
 use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
 use super::{services, volumes};
@@ -110,9 +111,8 @@ fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
         } else if let Some(volume) = left {
             remarks.notes.push(format!("The {subject} stays behind, with its copy of the volume {volume}."));
         } else {
-            let anonymous = volumes::mounted(container).filter(|mount| {
-                name(mount).len() == services::ANONYMOUS_NAME_BYTES && host.filled.contains_key(name(mount))
-            });
+            let anonymous = volumes::mounted(container)
+                .filter(|mount| is_generated_name(name(mount)) && host.filled.contains_key(name(mount)));
             remarks.notes.extend(anonymous.map(|mount| {
                 format!(
                     "The {subject} keeps its anonymous volume at \

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use skep_model::extras::volumes::is_generated_name;
 use skep_model::service::{JOB_COMPLETED_LABEL, KEPT_CONSTRAINTS_LABEL};
 use skep_model::storage::{is_system_path, is_within};
 
 use super::types::{HostPlan, Object, Plan, Survey};
 use super::volumes;
 use crate::json::{items, name, push, text};
-
-pub const ANONYMOUS_NAME_BYTES: usize = 64;
 
 pub(super) fn running_tasks(service: &Value, tasks: &[Value]) -> usize {
     let own = tasks.iter().filter(|task| task["ServiceID"] == service["ID"]);
@@ -167,7 +166,7 @@ impl<'a> Draft<'a> {
         for mount in mounts {
             let (old, target) = (name(mount), text(&mount["Destination"]));
             let is_named = self.mounts().iter().any(|given| given["Source"] == old);
-            if old.len() != ANONYMOUS_NAME_BYTES || is_named || !self.survey.hosts[position].filled.contains_key(old) {
+            if !is_generated_name(old) || is_named || !self.survey.hosts[position].filled.contains_key(old) {
                 continue;
             }
             if self.service["Spec"]["Mode"]["Replicated"]["Replicas"] != 1 {

@@ -164,6 +164,13 @@ pub struct Record {
     pub specs: BTreeMap<String, Value>,
 }
 
+impl Stage {
+    /// Whether the services are down until a client goes on.
+    pub fn is_outage(&self) -> bool {
+        !matches!(self, Self::Pausing | Self::Done | Self::Finished | Self::Returned)
+    }
+}
+
 impl HostPlan {
     pub fn is_manager(&self) -> bool {
         self.node_spec["Role"] != "worker"

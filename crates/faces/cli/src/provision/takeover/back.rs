@@ -68,15 +68,6 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
         resume(run).await?;
     }
     run.unpause().await?;
-    for (host, plan) in run.planned() {
-        for container in &plan.running {
-            // dockerd attaches to an overlay only once its node has a session.
-            let start = async || host.post(&format!("/containers/{container}/start"), Value::Null).await;
-            if let Err(error) = retry(PATIENCE / 4, start).await {
-                say(&format!("{error:#}"));
-            }
-        }
-    }
     run.verify().await.context("Docker has the hosts")?;
     println!("Everything runs on Docker again.");
     if run.hosts.len() > 1 {
@@ -213,27 +204,25 @@ async fn resume(run: &Run<'_>) -> anyhow::Result<()> {
     for host in run.nodes() {
         manager.await_node(&host.node_id).await?;
     }
-    if services.is_empty() {
-        return Ok(());
-    }
+
     // Tasks that wait already have no constraint, so they must go first.
     for service in services {
-        manager
-            .update(&format!("/services/{}", service.id), |spec| {
+        // Docker skips a task whose status changes in that moment, and looks at it again only after another update.
+        retry(PATIENCE, async || {
+            let to_zero = |spec: &mut Value| {
                 spec.clone_from(&service.request);
                 spec["Mode"]["Replicated"]["Replicas"] = 0.into();
-            })
-            .await?;
+            };
+            manager.update(&format!("/services/{}", service.id), to_zero).await?;
+            let is_wanted = |task: &Value| {
+                task["ServiceID"] == service.id && matches!(text(&task["DesiredState"]), "ready" | "running")
+            };
+            let is_gone = !manager.list("/tasks").await?.iter().any(is_wanted);
+            ensure!(is_gone, "Docker does not end the old tasks of {}", name(&service.request));
+            Ok(())
+        })
+        .await?;
     }
-    retry(PATIENCE, async || {
-        let is_wanted = |task: &Value| {
-            matches!(text(&task["DesiredState"]), "ready" | "running")
-                && services.iter().any(|service| task["ServiceID"] == service.id)
-        };
-        ensure!(!manager.list("/tasks").await?.iter().any(is_wanted), "Docker does not end the old tasks");
-        Ok(())
-    })
-    .await?;
     for service in services {
         manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(&service.request)).await?;
     }

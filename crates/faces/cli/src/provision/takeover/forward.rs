@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use serde_json::Value;
 use skep_model::encryption::is_public;
+use skep_model::extras::volumes::is_generated_name;
 use skep_provision::json::{items, name, text};
 use skep_provision::network::{self, DATA_PATH_PORT, Port};
 use skep_provision::protocol::Request;
@@ -59,11 +59,18 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
         join(run).await?;
         run.enter(Stage::Starting).await?;
     }
-    run.flags.remember(run.manager()).await?;
+    run.flags.remember(run.manager(), &run.hosts).await?;
     if run.record.stage == Stage::Starting {
         say("Starting the services");
         start(run).await?;
         run.enter(Stage::Done).await?;
+    }
+    if run.record.plan.is_locked {
+        let key = run.manager().get("/swarm/unlockkey").await?;
+        say(&format!(
+            "The managers have a NEW unlock key. Keep the old one for --back. Store this one: {}",
+            text(&key["UnlockKey"])
+        ));
     }
     let (switched, verified) = (began.map(|began| began.elapsed()), run.verify().await?);
     let pause = switched.map(|switched| format!(" The switch took {} s.", (switched + verified).as_secs()));
@@ -220,7 +227,7 @@ async fn prepare(run: &Run<'_>) -> anyhow::Result<()> {
     let seconds = copy_volumes(run, false).await?.ceil();
     say(&format!(
         "Ready. ALL CONTAINERS STOP NOW, for as long as they take to stop and start, and {seconds} s to \
-         copy the last changes."
+         copy the last changes. Keep this machine on and online."
     ));
     Ok(())
 }
@@ -235,9 +242,7 @@ async fn pause(run: &mut Run<'_>) -> anyhow::Result<()> {
     let mut is_same = plan.objects == shown.objects && plan.remarks.refusals.is_empty();
     for (now, then) in plan.hosts.iter_mut().zip(&shown.hosts) {
         let named = |host: &takeover::HostPlan| {
-            Vec::from_iter(
-                host.volumes.iter().filter(|volume| volume.name.len() != takeover::ANONYMOUS_NAME_BYTES).cloned(),
-            )
+            Vec::from_iter(host.volumes.iter().filter(|volume| !is_generated_name(&volume.name)).cloned())
         };
         is_same &= named(now) == named(then) && now.images == then.images && now.containers == then.containers;
         if now.node_spec.is_object() {
@@ -286,11 +291,6 @@ async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
     ensure!(failures.is_empty(), "skep has not taken everything:\n  {}", failures.join("\n  "));
     if run.record.plan.is_locked {
         run.manager().update("/swarm", |spec| spec["EncryptionConfig"]["AutoLockManagers"] = true.into()).await?;
-        let key: Value = run.manager().get("/swarm/unlockkey").await?;
-        say(&format!(
-            "The managers have a NEW unlock key. Keep the old one for --back. Store this one: {}",
-            text(&key["UnlockKey"])
-        ));
     }
     let services = run.manager().list("/services").await?;
     run.record.specs = services.iter().map(|service| (name(service).to_owned(), service["Spec"].clone())).collect();

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
+use serde_json::Value;
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{HostPlan, Record, Stage, missing_tasks};
 
-use crate::provision::fleet::{FleetFlags, tell_all};
-use crate::provision::host::{Host, retry};
+use crate::provision::fleet::{FleetFlags, say, tell_all};
+use crate::provision::host::{Host, PATIENCE, retry};
 
 pub(super) struct Run<'a> {
     pub(super) flags: &'a FleetFlags,
@@ -34,6 +35,7 @@ impl Run<'_> {
     }
 
     pub(super) async fn enter(&mut self, stage: Stage) -> anyhow::Result<()> {
+        super::outage::protect(&stage);
         self.record.stage = stage;
         self.record.serial += 1;
         tell_all(&self.hosts, Request::WriteRecord(Box::new(self.record.clone()))).await
@@ -47,7 +49,7 @@ impl Run<'_> {
             .await
     }
 
-    /// Lets Docker place tasks again.
+    /// Lets Docker place tasks again, and starts the plain containers that the takeover has stopped.
     pub(super) async fn unpause(&mut self) -> anyhow::Result<()> {
         for host in self.nodes() {
             self.manager()
@@ -55,6 +57,16 @@ impl Run<'_> {
                     spec["Availability"] = host.node_spec["Availability"].clone()
                 })
                 .await?;
+        }
+        for (host, plan) in self.planned().filter(|_| self.record.stage == Stage::Resuming) {
+            for container in &plan.running {
+                // dockerd attaches to an overlay only once its node has a session.
+                let start = async || host.post(&format!("/containers/{container}/start"), Value::Null).await;
+                if let Err(error) = retry(PATIENCE / 4, start).await {
+                    ensure!(!host.is_lost(), error);
+                    say(&format!("{error:#}"));
+                }
+            }
         }
         self.enter(Stage::Returned).await
     }

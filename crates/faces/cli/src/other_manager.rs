@@ -1,0 +1,51 @@
+//! Switches a known swarm to another manager after a command has found its own down.
+//!
+//! The command is not repeated: the dead manager may have carried it out, and some commands mean one host.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::Value;
+use skep_provision::host::Member;
+
+use crate::api::{Api, block_on};
+use crate::known_swarms::{KnownSwarm, KnownSwarms};
+
+const PROBE_LIMIT: Duration = Duration::from_secs(15);
+const PROBE_OPTIONS: [&str; 3] = ["BatchMode=yes", "ConnectTimeout=10", "LogLevel=QUIET"];
+
+/// The name of the swarm that this process talks to.
+static USED: OnceLock<String> = OnceLock::new();
+
+pub(crate) fn note_use(name: &str) {
+    USED.get_or_init(|| name.to_owned());
+}
+
+/// Looks for a manager that answers, and stores it. Returns what the user must know.
+pub(crate) fn switch() -> Option<String> {
+    let name = USED.get()?;
+    let swarm = KnownSwarms::read().ok()?.swarms.remove(name).filter(|swarm| swarm.url.starts_with("ssh://"))?;
+    let urls = std::iter::once(&swarm.url).chain(swarm.hosts.iter().filter(|url| **url != swarm.url));
+    let probes = urls.map(|url| probe(name, KnownSwarm { url: url.clone(), ..swarm.clone() }));
+    let Some(found) = block_on(async { Ok(join_all(probes).await) }).ok()?.into_iter().flatten().next() else {
+        return Some(format!("If that manager is down, name another: `skep login ssh://USER@MANAGER --name {name}`."));
+    };
+    if found.url == swarm.url {
+        return None;
+    }
+    let advice =
+        format!("{} does not answer, so {name} is now reached at {}. Run the command again.", swarm.url, found.url);
+    let mut known = KnownSwarms::read().ok()?;
+    crate::context::insert(&mut known, name, found).and_then(|()| known.write()).ok()?;
+    Some(advice)
+}
+
+/// Returns the swarm if its URL leads to one of its managers. The host may be in another swarm by now.
+async fn probe(name: &str, swarm: KnownSwarm) -> Option<KnownSwarm> {
+    let mut api = Api(swarm.client(name).ok()?);
+    api.0.ssh_options.extend(PROBE_OPTIONS.map(str::to_owned));
+    let info: Value = tokio::time::timeout(PROBE_LIMIT, api.get("/info")).await.ok()?.ok()?;
+    let member = Member::of(&info)?;
+    (member.is_manager && member.swarm_id == swarm.id).then_some(swarm)
+}
