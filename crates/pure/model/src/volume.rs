@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::host::{Arrival, ArrivalState, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy};
+pub use self::host::{
+    Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy,
+};
 pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
 pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};

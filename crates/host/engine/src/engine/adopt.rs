@@ -142,6 +142,9 @@ impl Engine {
                 self.inner.volumes.adopt_reference(&mount.name, record.id.as_str());
                 self.inner.volumes.note_successor(&mount.name, &record.config.labels, &mount.destination);
             }
+            for mount in record.mounts.iter().filter(|mount| mount.kind == "bind" && mount.rw) {
+                self.inner.volumes.note_compose_folder(&record.config.labels, &mount.source);
+            }
             if record.state.status.is_alive() {
                 self.adopt_mounts(&record);
             }

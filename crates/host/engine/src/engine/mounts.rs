@@ -82,6 +82,11 @@ impl Resolver<'_> {
                 skep_os::blocking(move || volumes.note_successor(&mount.name, &labels, &mount.destination)).await;
             }
         }
+        for mount in mounts.values().filter(|mount| mount.kind == "bind" && mount.rw) {
+            let (volumes, labels, path) =
+                (self.engine.inner.volumes.clone(), config.labels.clone(), mount.source.clone());
+            skep_os::blocking(move || volumes.note_compose_folder(&labels, &path)).await;
+        }
         Ok(mounts.into_values().collect())
     }
 

@@ -1,5 +1,6 @@
 //! The volume store: names, references, and the directory of each volume.
 
+mod compose_folders;
 mod copies;
 mod deletion;
 mod disks;

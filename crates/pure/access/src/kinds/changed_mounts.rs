@@ -257,6 +257,9 @@ impl<'a> Check<'a> {
         {
             text += &format!("\nTo take the data along, stop its writers and run: skep volume copy {name} {new}");
         }
+        if let Backing::HostFolder(folder) = before {
+            text += &format!("\nTo keep the data, mount {folder} by that absolute path.");
+        }
         self.refusals.push(text + &format!("\nTo go on without it, and keep it where it is, {consent}"));
     }
 }

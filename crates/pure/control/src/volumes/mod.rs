@@ -163,6 +163,7 @@ pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes
     if view.format() < Format::THIRD {
         volumes.found.clear();
         volumes.servers.clear();
+        volumes.compose_folders.clear();
         volumes.replaced.clear();
         volumes.jobs.values_mut().flat_map(|jobs| jobs.values_mut()).for_each(JobState::reduce_to_second_format);
     }

@@ -28,6 +28,9 @@ pub struct HostVolumes {
     /// Plain containers that run, can write to a volume or a folder, and may be servers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<PlainWriter>,
+    /// Folders to which containers of `docker compose up` could write here, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub compose_folders: Vec<ComposeFolder>,
     /// Files that release 0.2.0 renamed in a volume, by the volume's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaced: BTreeMap<String, ReplacedFiles>,
@@ -42,6 +45,16 @@ pub struct HostVolumes {
     pub standbys: BTreeMap<String, StandbyCopy>,
     /// Jobs of backups and restores, by the run's name and then by the volume's.
     pub jobs: BTreeMap<String, BTreeMap<String, JobState>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ComposeFolder {
+    pub project: String,
+    /// The project's directory, from which its relative paths lead.
+    pub directory: String,
+    /// The absolute path of the mount's source.
+    pub path: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

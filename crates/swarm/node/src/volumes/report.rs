@@ -50,6 +50,7 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
     report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
     let (mut for_servers, mut for_files) = (MAX_LIST_BYTES, MAX_LIST_BYTES);
     report.servers.retain(|server| take_room(&mut for_servers, server));
+    report.compose_folders.retain(|folder| take_room(&mut for_servers, folder));
     report.replaced.retain(|name, files| take_room(&mut for_files, &(name, files)));
     report.problems.values_mut().for_each(shorten);
     report.standbys.values_mut().filter_map(|copy| copy.problem.as_mut()).for_each(shorten);

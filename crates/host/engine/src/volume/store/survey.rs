@@ -57,6 +57,7 @@ impl VolumeStore {
             set_aside: self.set_aside_copies()?,
             removed: self.removed_markers()?,
             servers,
+            compose_folders: self.compose_folders(),
             standbys: self.standbys()?,
             ..HostVolumes::default()
         })

@@ -133,18 +133,22 @@ impl<'a> Uploads<'a> {
         let is_default = |key: &String| key != ENCRYPTED_OPTION && defaults.contains_key(key);
         let has_same_options = driver_options.iter().all(|(key, value)| live.driver_options.get(key) == Some(value))
             && live.driver_options.keys().all(|key| driver_options.contains_key(key) || is_default(key));
-        let addresses = (&live.subnet, &live.gateway, &live.ip_range, &live.auxiliary, &live.pool6);
+        // A file that names no addresses accepts any. After a takeover the spec has those that Docker chose.
+        let has_same_addresses = (subnet.is_none() || *subnet == live.subnet)
+            && (gateway.is_none() || *gateway == live.gateway)
+            && (pool6.is_none() || *pool6 == live.pool6)
+            && (ip_range, auxiliary) == (&live.ip_range, &live.auxiliary);
         let settings = [
             ("driver", (driver.is_empty() || *driver == live.driver) && *ingress == live.ingress),
             ("driver_opts", has_same_options && *config_from == live.config_from),
             ("internal", *internal == live.internal),
             ("enable_ipv6", *ipv6 == live.ipv6),
-            ("ipam", (subnet, gateway, ip_range, auxiliary, pool6) == addresses && *ipam_options == live.ipam_options),
+            ("ipam", has_same_addresses && *ipam_options == live.ipam_options),
         ];
         if let Some((key, _)) = settings.iter().find(|(_, is_same)| !is_same) {
             return Err(conflict(format!(
                 "the network {name} exists with another `{key}`, and a network cannot change: give it a new `name`, \
-                 or run `skep stack rm {}` first, which keeps the volumes",
+                 or run `skep stack rm {}` first, which keeps the volumes, but removes the services and their secrets",
                 self.present.name
             )));
         }

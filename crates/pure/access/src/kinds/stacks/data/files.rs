@@ -39,6 +39,7 @@ pub(in crate::kinds::stacks) fn check_files(
     for wish in &deployment.wish.trees {
         let volume = &wish.tree.volume;
         plan_import(request, wish, &mut plan)?;
+        refusals.extend(super::left_by_compose::refusal(request.view, present.name, wish, &deployment.consent));
         refusals.extend(check_added_data(request, present, content, wish, &deployment.consent)?);
         let has_consent = !deployment.consent.replace_files.is_empty();
         if !(changed.contains(volume) || has_consent) {

@@ -5,6 +5,7 @@
 //! would no longer show their data, by the rules in [`crate::kinds::changed_mounts`], which Docker's API shares.
 
 mod files;
+mod left_by_compose;
 mod mounts;
 mod verdict;
 
