@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use skep_provision::host::Member;
+use skep_provision::host::swarm_id;
+use skep_provision::setup::newest_change;
 
 use crate::api::{Api, block_on};
 use crate::known_swarms::{KnownSwarm, KnownSwarms};
@@ -28,12 +29,14 @@ pub(crate) fn switch() -> Option<String> {
     let swarm = KnownSwarms::read().ok()?.swarms.remove(name).filter(|swarm| swarm.url.starts_with("ssh://"))?;
     let urls = std::iter::once(&swarm.url).chain(swarm.hosts.iter().filter(|url| **url != swarm.url));
     let probes = urls.map(|url| probe(name, KnownSwarm { url: url.clone(), ..swarm.clone() }));
-    let Some(found) = block_on(async { Ok(join_all(probes).await) }).ok()?.into_iter().flatten().next() else {
-        return Some(format!("If that manager is down, name another: `skep login ssh://USER@MANAGER --name {name}`."));
-    };
-    if found.url == swarm.url {
+    let answers = Vec::from_iter(block_on(async { Ok(join_all(probes).await) }).ok()?.into_iter().flatten());
+    if answers.iter().any(|(found, _)| found.url == swarm.url) {
         return None;
     }
+    let Some((found, _)) = answers.into_iter().max_by_key(|(_, nodes)| newest_change(nodes)) else {
+        return Some(format!("If that manager is down, name another: `skep login ssh://USER@MANAGER --name {name}`."));
+    };
+
     let advice =
         format!("{} does not answer, so {name} is now reached at {}. Run the command again.", swarm.url, found.url);
     let mut known = KnownSwarms::read().ok()?;
@@ -41,11 +44,11 @@ pub(crate) fn switch() -> Option<String> {
     Some(advice)
 }
 
-/// Returns the swarm if its URL leads to one of its managers. The host may be in another swarm by now.
-async fn probe(name: &str, swarm: KnownSwarm) -> Option<KnownSwarm> {
+/// Returns the swarm and its nodes, if its URL leads to one of its managers. The host may be in another swarm by now.
+async fn probe(name: &str, swarm: KnownSwarm) -> Option<(KnownSwarm, Vec<Value>)> {
     let mut api = Api(swarm.client(name).ok()?);
     api.0.ssh_options.extend(PROBE_OPTIONS.map(str::to_owned));
-    let info: Value = tokio::time::timeout(PROBE_LIMIT, api.get("/info")).await.ok()?.ok()?;
-    let member = Member::of(&info)?;
-    (member.is_manager && member.swarm_id == swarm.id).then_some(swarm)
+    let answers = async { tokio::try_join!(api.get("/info"), api.get("/nodes")) };
+    let (info, nodes) = tokio::time::timeout(PROBE_LIMIT, answers).await.ok()?.ok()?;
+    (swarm_id(&info) == swarm.id).then_some((swarm, nodes))
 }

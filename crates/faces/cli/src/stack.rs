@@ -174,7 +174,11 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
         return deploy::config(flags).map(|()| ExitCode::SUCCESS);
     }
     let mut api = Api::of(daemon)?;
-    let _connection = api.share_ssh_connection()?;
+    let connection = api.share_ssh_connection()?;
+    if connection.is_some() {
+        // Requests that begin together would each sign in, and ssh would complain of the shared socket.
+        api.call("GET", "/_ping", Vec::new()).await?;
+    }
     let may_change = match &command {
         StackCommand::Deploy(flags) => !flags.wait.quiet,
         StackCommand::Rollback { wait, .. } => !wait.quiet,

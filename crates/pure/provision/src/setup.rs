@@ -16,14 +16,20 @@ pub enum Entry {
     Stay,
 }
 
-/// Returns what each host does. `nodes` are those of the swarm of the first manager among them.
+/// Returns how new a manager's list of nodes is. One that was removed while it was down still has its old list.
+pub fn newest_change(nodes: &[Value]) -> Option<u64> {
+    nodes.iter().filter_map(|node| node["Version"]["Index"].as_u64()).max()
+}
+
+/// Returns what each host does. `nodes` is the newest list of the managers among them.
 pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Result<Vec<Entry>, String> {
     let node_of = |host: &Facts| {
         nodes.iter().find(|node| host.member.as_ref().is_some_and(|member| node["ID"] == member.node_id))
     };
     if let Some(stranger) = hosts.iter().find(|host| host.member.is_some() && node_of(host).is_none()) {
         return Err(format!(
-            "{} is in another swarm, or none of its managers was named: name the hosts of one swarm, with a manager",
+            "{} is in another swarm, or none of its managers was named: name the hosts of one swarm, with a manager. \
+             If it was removed from this swarm, run `docker swarm leave --force` there; it can then join again",
             stranger.destination
         ));
     }

@@ -185,6 +185,8 @@ volumes: {{rows: {{external: true}}}}"
     database.assert_whole();
     shell.change(DEPLOY);
     shell.says("docker service inspect -f '{{.Spec.TaskTemplate.Placement}}' a_writer", "node.id ==");
+    laptop(&shell, "mkdir clone; cp stack.yaml clone/compose.yaml; cd clone; skep stack plan -p a")
+        .fails("by that absolute path");
     laptop(&shell, &format!("{without} --back")).ok();
     database.assert_whole();
 }
@@ -213,14 +215,45 @@ fn the_switch_outlives_ctrl_c_its_terminal_and_a_connection_that_the_host_still_
 }
 
 #[test]
-fn an_anonymous_volume_of_compose_reaches_the_stack_that_follows_a_takeover() {
+fn the_data_of_compose_reaches_the_stack_that_follows_a_takeover_and_returns_from_it() {
     let Some(shell) = dockerds(1, "") else { return };
-    shell.write("compose.yaml", "{name: shop, services: {web: {image: busybox, command: sleep 1d, volumes: [/data]}}}");
+    let web = "image: busybox, command: sleep 1d, stop_signal: KILL, volumes: [/data, './rows:/rows']";
+    shell.write("laptop.yaml", &format!("{{name: shop, services: {{web: {{{web}}}}}}}"));
     shell
         .sh("l='-l com.docker.compose'; labels=\"$l.project=shop $l.service=web $l.container-number=1\"
-             docker run -d --name web --stop-signal KILL -v /data $labels busybox sleep 1d
-             docker exec web touch /data/row")
+             docker run -d --name web --stop-signal KILL -v /data -v /var/lib/shop/rows:/rows $labels \
+                 $l.project.working_dir=/var/lib/shop busybox sleep 1d
+             docker exec web touch /data/first /rows/first")
         .ok();
-    laptop(&shell, &format!("{TAKEOVER}; docker -c production rm -f web; skep deploy --monitor 0s")).ok();
-    assert_eq!(shell.sh("docker exec shop_web.1 ls /data").ok(), "row");
+    laptop(&shell, &format!("{TAKEOVER}; docker -c production rm -f web")).ok();
+    let deploy = "skep deploy -f laptop.yaml --monitor 0s";
+    laptop(&shell, deploy).fails("Compose has left in /var/lib/shop/rows on node1");
+    laptop(&shell, &format!("{deploy} --leave-data ./rows")).ok();
+    shell.sh("docker exec shop_web.1 cp /data/first /data/second").ok();
+
+    laptop(&shell, &format!("{TAKEOVER} --back")).fails("older data in /var/lib/shop/rows");
+    laptop(&shell, &format!("{TAKEOVER} --back --leave-data shop_files.rows")).ok();
+    assert_eq!(shell.sh("docker exec web ls /data | xargs").ok(), "first second");
+}
+
+#[test]
+fn a_host_that_was_left_out_follows_with_its_rows_in_both_directions() {
+    let Some(shell) = dockerds(2, "") else { return };
+    let database = swarm_with_database(&shell, "worker");
+    interrupt(&shell, TAKEOVER, "Starting skep");
+    shell.lab.lab(&["kill", "node2"]).ok();
+    has(&laptop(&shell, &format!("{TAKEOVER} --leave-out node2")).ok(), &["except what has its data on node2"]);
+    shell.sh("skep lab start --name $LAB node2").ok();
+    boot(&shell, 2);
+    laptop(&shell, "skep setup -y root@server1 root@server2").fails("its takeover is not complete");
+    laptop(&shell, "skep takeover -y root@server2").ok();
+    database.assert_whole();
+    shell.lab.lab(&["kill", "node2"]).ok();
+    shell.soon("docker node ls", "Down");
+    laptop(&shell, &format!("{TAKEOVER} --back --leave-out node2")).ok();
+    shell.sh("skep lab start --name $LAB node2").ok();
+    boot(&shell, 2);
+    laptop(&shell, "skep takeover -y root@server2 --back").ok();
+    shell.says("docker -H $HOST2 version", "containerd");
+    database.assert_whole();
 }

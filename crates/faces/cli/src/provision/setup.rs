@@ -12,7 +12,8 @@ use skep_provision::host::Remarks;
 use skep_provision::json::text;
 use skep_provision::network::{self, DATA_PATH_PORT, Port};
 use skep_provision::protocol::Request;
-use skep_provision::setup::{Entry, describe, entries};
+use skep_provision::setup::{Entry, describe, entries, newest_change};
+use skep_provision::takeover::Record;
 
 use super::extras::ExtraFlags;
 use super::fleet::{self, FleetFlags, each, facts, say};
@@ -59,7 +60,11 @@ fn is_named(node: &Value, name: &str) -> bool {
 }
 
 fn first_manager(hosts: &[Host]) -> Option<&Host> {
-    hosts.iter().find(|host| host.facts.member.as_ref().is_some_and(|member| member.is_manager))
+    hosts.iter().find(|host| is_manager(host))
+}
+
+fn is_manager(host: &Host) -> bool {
+    host.facts.member.as_ref().is_some_and(|member| member.is_manager)
 }
 
 impl Setup {
@@ -136,6 +141,15 @@ impl Setup {
                 host.facts.destination
             ));
         }
+        for host in hosts {
+            if host.ask::<Option<Record>>(Request::ReadRecord).await?.is_some_and(|record| record.stage.is_outage()) {
+                remarks.refusals.push(format!(
+                    "{0}: its takeover is not complete, so it would lack its data. Run `skep takeover {0}`, or give \
+                     that up by removing /etc/skep/takeover.json there",
+                    host.facts.destination
+                ));
+            }
+        }
         fleet::examine(hosts, &mut remarks).await?;
         let mut tried = Vec::new();
         for choice in network::choices(&facts(hosts), self.subnet) {
@@ -163,16 +177,18 @@ impl Setup {
             let path = format!("/nodes/{}", text(&node["ID"]));
             manager.update(&path, |spec| spec["Role"] = "worker".into()).await?;
             let removal = Request::Call { method: "DELETE".into(), path, body: Value::Null };
-            retry(Duration::from_secs(15), async || manager.tell(removal.clone()).await).await?;
+            let removed = retry(Duration::from_secs(15), async || manager.tell(removal.clone()).await).await;
+            removed.with_context(|| {
+                format!("`docker --context {} node rm {}` is refused", self.fleet.name, text(&node["ID"]))
+            })?;
         }
         Ok(())
     }
 
     async fn entries(&self, hosts: &[Host]) -> anyhow::Result<Vec<Entry>> {
-        let mut nodes = match first_manager(hosts) {
-            Some(manager) => manager.list("/nodes").await?,
-            None => Vec::new(),
-        };
+        let managers = hosts.iter().filter(|host| is_manager(host));
+        let lists = each(managers, async |manager| manager.list("/nodes").await).await?;
+        let mut nodes = lists.into_iter().max_by_key(|nodes| newest_change(nodes)).unwrap_or_default();
         for name in &self.forget {
             let is_up = |node: &Value| {
                 is_named(node, name)

@@ -2,6 +2,7 @@
 
 mod back;
 mod forward;
+mod latecomer;
 mod outage;
 mod run;
 
@@ -54,6 +55,9 @@ pub struct Takeover {
     /// Return to Docker, with the data that the volumes have now
     #[arg(long)]
     back: bool,
+    /// With --back: return without this volume or folder, which a service has got since; may be repeated
+    #[arg(long, value_name = "NAME", requires = "back")]
+    leave_data: Vec<String>,
     /// Give up the way back, and set dockerd's data aside
     #[arg(long, conflicts_with = "back")]
     finish: bool,
@@ -117,6 +121,12 @@ impl Takeover {
         if !self.fleet.dry_run {
             outage::protect(&run.record.stage);
         }
+        match latecomer::find(&run.hosts, &run.record).await? {
+            Some(_) if self.finish => bail!("a host was left out: let it follow first, without --finish"),
+            Some(late) if self.back => return Box::pin(latecomer::to_docker(run, late, &self.leave_data)).await,
+            Some(late) => return Box::pin(latecomer::to_skep(run, late)).await,
+            None => {}
+        }
         let is_docker_off =
             matches!(run.record.stage, Stage::Joining | Stage::Starting | Stage::Done | Stage::Finished);
         if is_docker_off && let Some(host) = run.hosts.iter().find(|host| host.facts.is_docker_unit_active) {
@@ -134,7 +144,7 @@ impl Takeover {
                 say("Docker has these hosts; there is nothing to take back.");
                 return Ok(());
             }
-            _ if self.back => Box::pin(back::run(run)).await,
+            _ if self.back => Box::pin(back::run(run, &self.leave_data)).await,
             Stage::Returning(_) | Stage::PuttingBack(_) | Stage::Resuming => {
                 bail!("the return to Docker was interrupted: add --back to complete it")
             }
@@ -222,7 +232,7 @@ impl Takeover {
         let is_in_order =
             record.plan.hosts.iter().map(|host| &host.hostname).eq(hosts.iter().map(|host| &host.facts.hostname));
         ensure!(
-            record.stage == Stage::Returned || is_in_order,
+            record.stage == Stage::Returned || is_in_order || latecomer::find(&hosts, &record).await?.is_some(),
             "these are not the hosts of the takeover that has begun: name {}, as before",
             record.plan.hosts[0].destination
         );
@@ -251,7 +261,8 @@ impl Takeover {
             if node["Status"]["State"] != "ready" {
                 ensure!(
                     is_left_out,
-                    "the node {hostname} is down, and may have data: start it, or add --leave-out {hostname}"
+                    "the node {hostname} is down, and may have data: start it, or add --leave-out {hostname}. If it \
+                     was left out of a return, name it in the manager's place, with --back"
                 );
                 continue;
             }

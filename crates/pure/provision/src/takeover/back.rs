@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use skep_model::extras::volumes::SLOT_SUFFIX;
+use skep_model::path::clean;
 
-use super::types::{Place, Plan, Record, Transfer};
-use crate::json::name;
+use super::types::{Place, Plan, Record, Stage, Transfer};
+use crate::json::{items, name, text};
 
 /// Returns each volume from where skep has it now to where Docker had it. `held` has the volumes on each host's disk.
 /// `homes` has their homes, and is `None` if no manager answers.
@@ -17,9 +19,10 @@ pub fn transfers(
     let mut transfers = Vec::new();
     for (old, host) in plan.hosts.iter().enumerate() {
         for volume in host.volumes.iter().filter(|volume| volume.source.is_some()) {
-            let name = &volume.name;
+            let is_held = |name: &&String| held.iter().any(|names| names.contains(*name));
+            let name = volume.successor.as_ref().filter(is_held).unwrap_or(&volume.name);
             let is_stray = |(host, held): (&super::types::HostPlan, &BTreeSet<String>)| {
-                held.contains(name) && host.volumes.iter().all(|planned| planned.name != *name)
+                held.contains(name) && host.volumes.iter().all(|planned| planned.name != volume.name)
             };
             if homes.is_none() && plan.hosts.iter().zip(held).any(is_stray) {
                 return Err(format!(
@@ -31,7 +34,7 @@ pub fn transfers(
             if held[from].contains(name) {
                 let targets = BTreeSet::from_iter(volume.also_returns_to.iter().copied().chain([old]));
                 transfers.extend(targets.into_iter().map(|to| Transfer {
-                    volume: name.clone(),
+                    volume: volume.name.clone(),
                     from,
                     source: Place::Skep(name.clone()),
                     to,
@@ -66,10 +69,65 @@ pub fn transfers_before_start(plan: &Plan) -> Vec<Transfer> {
     transfers
 }
 
+/// Returns the transfers of a host that follows the others back, by its own record. It has the volumes `held`.
+pub fn late_transfers(
+    record: &Record,
+    position: usize,
+    held: BTreeSet<String>,
+    left: &[String],
+) -> Result<Vec<Transfer>, String> {
+    let is_own = |transfer: &Transfer| transfer.from == position && transfer.to == position;
+    if matches!(record.stage, Stage::Pausing | Stage::Stopping | Stage::Joining) {
+        return Ok(transfers_before_start(&record.plan).into_iter().filter(is_own).collect());
+    }
+    let mut by_host = vec![BTreeSet::new(); record.plan.hosts.len()];
+    by_host[position] = held;
+    let own = Vec::from_iter(transfers(&record.plan, &by_host, Some(&BTreeMap::new()))?.into_iter().filter(is_own));
+    let copied = record.plan.hosts[position].volumes.iter().filter(|volume| volume.source.is_some());
+    let is_gone = |name: &&String| !left.contains(name) && own.iter().all(|transfer| transfer.volume != **name);
+    match copied.map(|volume| &volume.name).find(is_gone) {
+        Some(name) => Err(format!(
+            "the volume {name} was moved or removed in skep, and Docker would start on its older data. Copy the \
+             newer data into dockerd's volume. Then, or to do without it, add --leave-data {name}"
+        )),
+        None => Ok(own),
+    }
+}
+
 /// Returns the names of the services that were changed, added or removed in skep.
 pub fn changed_services(record: &Record, services: &[Value]) -> BTreeSet<String> {
     let changed = services.iter().filter(|service| record.specs.get(name(service)) != Some(&service["Spec"])).map(name);
     let removed =
         record.specs.keys().map(String::as_str).filter(|old| services.iter().all(|service| name(service) != *old));
     changed.chain(removed).map(str::to_owned).collect()
+}
+
+/// Returns the source of each writable mount of a service, by its target.
+pub(super) fn written_by(spec: &Value) -> BTreeMap<String, String> {
+    let mounts = items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"]).iter();
+    let written = mounts.filter(|mount| mount["ReadOnly"] != true && !text(&mount["Source"]).is_empty());
+    written.map(|mount| (clean(text(&mount["Target"])), text(&mount["Source"]).to_owned())).collect()
+}
+
+/// Returns a refusal for each path whose newer data is in a place that does not return, unless that is in `left`.
+pub fn stranded_data(plan: &Plan, services: &[Value], left: &[String]) -> Vec<String> {
+    let successors =
+        BTreeSet::from_iter(plan.hosts.iter().flat_map(|host| &host.volumes).flat_map(|volume| &volume.successor));
+    let mut refusals = Vec::new();
+    for service in services {
+        let Some(before) = plan.written.get(name(service)) else { continue };
+        for (target, source) in written_by(&service["Spec"]) {
+            let Some(old) = before.get(&target).filter(|old| clean(old) != clean(&source)) else { continue };
+            let new = source.replace(SLOT_SUFFIX, ".1");
+            if !successors.contains(&new) && !left.contains(&new) {
+                refusals.push(format!(
+                    "{target} of {} is now in {new}, and Docker would start on the older data in {old}. Stop the \
+                     service, and copy the data there (see `skep volume export`). Then, or to do without it, add \
+                     --leave-data {new}",
+                    name(service)
+                ));
+            }
+        }
+    }
+    refusals
 }

@@ -2,10 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use super::types::{Record, Stage};
+use super::types::{HostPlan, Record, Stage};
 use crate::json::{items, name, push, text};
 
 impl Record {
+    /// Returns a host's position in its own record, if this newer one has come to an end without it.
+    pub fn left_out(&self, own: &Self, hostname: &str) -> Option<usize> {
+        let has_ended = matches!(self.stage, Stage::Returned | Stage::Done | Stage::Finished);
+        let is_missing = self.plan.hosts.iter().all(|host| host.hostname != hostname);
+        let position = own.plan.hosts.iter().position(|host| host.hostname == hostname);
+        position.filter(|_| has_ended && is_missing && own.stage != Stage::Returned)
+    }
+
+    /// Adds a host that was left out, and has followed.
+    pub fn take_in(&mut self, mut host: HostPlan) {
+        // These are positions in its own record.
+        host.volumes.iter_mut().for_each(|volume| volume.also_returns_to.clear());
+        self.plan.left_out.retain(|name| *name != host.hostname);
+        self.plan.hosts.push(host);
+        self.serial += 1;
+    }
+
     /// Removes a host, and puts a manager first. Returns sentences for the user.
     pub fn leave_out(&mut self, position: usize) -> Result<Vec<String>, String> {
         let plan = &mut self.plan;
@@ -30,6 +47,7 @@ impl Record {
                 [transfer.from, transfer.to] = [transfer.from, transfer.to].map(|old| moved(&old).unwrap_or(0));
             }
         }
+        plan.left_out.push(lost.hostname.clone());
         plan.hosts = order.iter().map(|old| plan.hosts[*old].clone()).collect();
         for volume in plan.hosts.iter_mut().flat_map(|host| &mut host.volumes) {
             volume.also_returns_to = volume.also_returns_to.iter().filter_map(moved).collect();
@@ -49,8 +67,9 @@ impl Record {
         };
         let constraint = format!("node.id == {}", lost.node_id);
         let mut sentences = BTreeSet::from([format!(
-            "{} is left out, and its data stays there. Stop its engine if it comes back.",
-            lost.hostname
+            "{} is left out, and its data stays there. If it comes back, run this command without --leave-out, \
+             and with {} in the manager's place.",
+            lost.hostname, lost.destination
         )]);
         for service in
             plan.objects.services.iter_mut().chain(&mut plan.specs_for_return).map(|service| &mut service.request)

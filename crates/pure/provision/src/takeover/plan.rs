@@ -1,7 +1,11 @@
 //! Puts the plan together, and has its parts that concern neither volumes nor services.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
-use skep_model::extras::volumes::is_generated_name;
+use skep_model::Labels;
+use skep_model::extras::volumes::{is_generated_name, successor};
+use skep_model::path::clean;
 
 use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
 use super::{services, volumes};
@@ -35,6 +39,8 @@ pub fn plan(survey: &Survey) -> Plan {
 
     let per_host = volumes::choose(survey, &mut plan);
     services::add_all(survey, &per_host, &mut plan);
+    let specs = plan.objects.services.iter().map(|service| &service.request);
+    plan.written = specs.map(|spec| (name(spec).to_owned(), super::back::written_by(spec))).collect();
     for (position, host) in survey.hosts.iter().enumerate() {
         add_containers(host, position, &mut plan);
         refuse_plugins(survey, host, &mut plan);
@@ -98,7 +104,7 @@ fn network(network: &Value) -> Object {
 }
 
 fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
-    let Plan { hosts, remarks, .. } = plan;
+    let Plan { hosts, remarks, written, .. } = plan;
     let own = &mut hosts[position];
     let mut plain = Vec::from_iter(host.containers.iter().filter(|container| volumes::service_of(container).is_none()));
     plain.sort_by_key(|container| text(&container["Created"]));
@@ -111,17 +117,31 @@ fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
         } else if let Some(volume) = left {
             remarks.notes.push(format!("The {subject} stays behind, with its copy of the volume {volume}."));
         } else {
-            let anonymous = volumes::mounted(container)
-                .filter(|mount| is_generated_name(name(mount)) && host.filled.contains_key(name(mount)));
-            remarks.notes.extend(anonymous.map(|mount| {
-                format!(
-                    "The {subject} keeps its anonymous volume at \
-                {}, but a later `docker compose down` would leave that behind.",
-                    text(&mount["Destination"])
-                )
-            }));
+            note_data_of_compose(container, own, written);
             own.containers.push(name(container).to_owned());
             own.running.extend(volumes::runs(container).then(|| name(container).to_owned()));
+        }
+    }
+}
+
+/// Notes where a container of Compose has its data, because a stack may replace it before the way back.
+fn note_data_of_compose(
+    container: &Value,
+    host: &mut HostPlan,
+    written: &mut BTreeMap<String, BTreeMap<String, String>>,
+) {
+    let labels: Labels = serde_json::from_value(container["Config"]["Labels"].clone()).unwrap_or_default();
+    let [Some(project), Some(service)] =
+        ["project", "service"].map(|key| labels.get(&format!("com.docker.compose.{key}")))
+    else {
+        return;
+    };
+    for mount in items(&container["Mounts"]).iter().filter(|mount| mount["RW"] == true) {
+        let target = text(&mount["Destination"]);
+        let source = if mount["Type"] == "volume" { name(mount) } else { text(&mount["Source"]) };
+        written.entry(format!("{project}_{service}")).or_default().insert(clean(target), source.to_owned());
+        for volume in host.volumes.iter_mut().filter(|volume| volume.name == source && is_generated_name(source)) {
+            volume.successor = successor(&labels, target);
         }
     }
 }

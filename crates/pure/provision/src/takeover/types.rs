@@ -46,6 +46,8 @@ pub struct Plan {
     pub init: Value,
     pub is_locked: bool,
     pub hosts: Vec<HostPlan>,
+    /// Names of the hosts that were lost on the way.
+    pub left_out: Vec<String>,
     pub objects: Objects,
     /// The number of running tasks, by the service's name.
     pub running: BTreeMap<String, usize>,
@@ -53,6 +55,8 @@ pub struct Plan {
     pub specs_for_return: Vec<Object>,
     /// Ids of the services that mount another's volume. They start later, so that they make no second copy of it.
     pub guests: BTreeSet<String>,
+    /// The volume or folder that Docker has at each writable path, by service. Those of Compose have a stack's names.
+    pub written: BTreeMap<String, BTreeMap<String, String>>,
     pub remarks: Remarks,
 }
 
@@ -87,6 +91,8 @@ pub struct VolumePlan {
     pub request: Value,
     /// Other hosts on which Docker may start its task after a return, since it cannot pin one slot.
     pub also_returns_to: BTreeSet<usize>,
+    /// For an anonymous volume of Compose: the name that it has after a deploy of its project.
+    pub successor: Option<String>,
 }
 
 /// A swarm's object: its id in Docker, and the request that creates it. That still has Docker's ids of other objects.
@@ -165,6 +171,11 @@ pub struct Record {
 }
 
 impl Stage {
+    /// Whether a takeover is on its way to skep.
+    pub fn is_switching(&self) -> bool {
+        matches!(self, Self::Pausing | Self::Stopping | Self::Joining | Self::Starting)
+    }
+
     /// Whether the services are down until a client goes on.
     pub fn is_outage(&self) -> bool {
         !matches!(self, Self::Pausing | Self::Done | Self::Finished | Self::Returned)

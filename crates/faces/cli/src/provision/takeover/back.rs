@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 use skep_provision::host::quoted;
 use skep_provision::json::{name, text};
 use skep_provision::protocol::Request;
-use skep_provision::takeover::{self, Place, Stage, Transfer};
+use skep_provision::takeover::{self, HostPlan, Place, Plan, Stage, Transfer};
 
 use super::run::Run;
-use crate::provision::fleet::{each, say, tell_all};
+use crate::provision::fleet::{each, refuse, say, tell_all};
 use crate::provision::host::{Host, PATIENCE, retry};
 
-pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn run(run: &mut Run<'_>, left: &[String]) -> anyhow::Result<()> {
     run.read_secrets().await?;
     let transfers = match run.record.stage {
-        Stage::Starting | Stage::Done => Some(choose_transfers(run).await?),
+        Stage::Starting | Stage::Done => Some(choose_transfers(run, left).await?),
         Stage::Stopping | Stage::Joining => Some(takeover::transfers_before_start(&run.record.plan)),
         _ => None,
     };
@@ -52,14 +52,7 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
     }
     if let Stage::PuttingBack(transfers) = &run.record.stage {
         for (position, (host, plan)) in run.planned().enumerate() {
-            let volumes = Vec::from_iter(
-                transfers.iter().filter(|transfer| transfer.to == position).map(|transfer| transfer.volume.clone()),
-            );
-            if volumes.is_empty() {
-                continue;
-            }
-            let folder: String = host.ask(Request::PutBack { docker_root: plan.docker_root.clone(), volumes }).await?;
-            say(&format!("{}: the replaced files are in {folder}", plan.hostname));
+            put_back(host, plan, position, transfers).await?;
         }
         run.enter(Stage::Resuming).await?;
     }
@@ -69,7 +62,7 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
     }
     run.unpause().await?;
     run.verify().await.context("Docker has the hosts")?;
-    println!("Everything runs on Docker again.");
+    println!("Everything runs on Docker again{}.", run.exceptions());
     if run.hosts.len() > 1 {
         println!("Services with volumes have a constraint for the hosts of their data. Keep it when you deploy again.");
     }
@@ -80,16 +73,22 @@ async fn locate(host: &Host, places: Vec<Place>) -> anyhow::Result<Vec<(String, 
     host.ask(Request::Locate(places)).await
 }
 
-async fn choose_transfers(run: &Run<'_>) -> anyhow::Result<Vec<Transfer>> {
+/// Returns those of the plan's volumes that skep has on a host.
+pub(super) async fn held_volumes(host: &Host, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+    let volumes = plan.hosts.iter().flat_map(|host| &host.volumes);
+    let names = BTreeSet::from_iter(volumes.flat_map(|volume| volume.successor.iter().chain([&volume.name]).cloned()));
+    let found = locate(host, names.iter().cloned().map(Place::Skep).collect()).await?;
+    Ok(names.into_iter().zip(found).filter(|(_, (_, exists))| *exists).map(|(name, _)| name).collect())
+}
+
+async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<Transfer>> {
     let plan = &run.record.plan;
-    let names = BTreeSet::from_iter(plan.hosts.iter().flat_map(|host| &host.volumes).map(|volume| volume.name.clone()));
-    let held = each(&run.hosts, async |host| {
-        let found = locate(host, names.iter().cloned().map(Place::Skep).collect()).await?;
-        Ok(names.iter().zip(found).filter(|(_, (_, exists))| *exists).map(|(name, _)| name.clone()).collect())
-    })
-    .await?;
+    let held = each(&run.hosts, async |host| held_volumes(host, plan).await).await?;
     let homes = match run.manager().list("/skep/volumes").await {
-        Ok(volumes) => Some(homes(run, &volumes).await?),
+        Ok(volumes) => {
+            refuse(&takeover::stranded_data(plan, &run.manager().list("/services").await?, left))?;
+            Some(homes(run, &volumes).await?)
+        }
         Err(error) => {
             say(&format!("skep cannot say what has changed since the takeover: {error:#}"));
             None
@@ -98,7 +97,9 @@ async fn choose_transfers(run: &Run<'_>) -> anyhow::Result<Vec<Transfer>> {
     let transfers = takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)?;
     for (position, (host, own)) in run.planned().enumerate() {
         let returns = |volume: &str| {
-            transfers.iter().any(|transfer| transfer.from == position && transfer.volume == volume)
+            transfers
+                .iter()
+                .any(|transfer| transfer.from == position && transfer.source == Place::Skep(volume.to_owned()))
                 || own.volumes.iter().any(|planned| planned.name == volume)
         };
         let listed = host.get("/volumes").await.unwrap_or_default();
@@ -139,7 +140,12 @@ async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<Stri
                 "{hostname} is not among Docker's hosts, and would go on running: drain and remove it first"
             );
             let is_needed = |volume: &&str| {
-                run.record.plan.hosts.iter().flat_map(|host| &host.volumes).any(|planned| planned.name == *volume)
+                run.record
+                    .plan
+                    .hosts
+                    .iter()
+                    .flat_map(|host| &host.volumes)
+                    .any(|planned| planned.name == *volume || planned.successor.as_deref() == Some(volume))
             };
             if let Some(volume) = at_home.find(is_needed) {
                 anyhow::bail!(
@@ -166,12 +172,48 @@ async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<Stri
 
 async fn mirror(run: &Run<'_>, transfers: &[Transfer], is_last: bool) -> anyhow::Result<()> {
     each(run.planned().enumerate(), async |(position, (host, plan))| {
-        let own = transfers.iter().filter(|transfer| transfer.from == position && transfer.to == position);
-        let pairs = own.map(|transfer| (transfer.source.clone(), plan.returning(&transfer.volume))).collect();
-        host.tell(Request::Mirror { pairs, is_last }).await
+        mirror_own(host, plan, position, transfers, is_last).await
     })
     .await
     .map(drop)
+}
+
+/// Copies the volumes that stay on the host at `position`.
+pub(super) async fn mirror_own(
+    host: &Host,
+    plan: &HostPlan,
+    position: usize,
+    transfers: &[Transfer],
+    is_last: bool,
+) -> anyhow::Result<()> {
+    let own = transfers.iter().filter(|transfer| transfer.from == position && transfer.to == position);
+    let pairs = own.map(|transfer| (transfer.source.clone(), plan.returning(&transfer.volume))).collect();
+    host.tell(Request::Mirror { pairs, is_last }).await
+}
+
+pub(super) async fn put_back(
+    host: &Host,
+    plan: &HostPlan,
+    position: usize,
+    transfers: &[Transfer],
+) -> anyhow::Result<()> {
+    let own = transfers.iter().filter(|transfer| transfer.to == position);
+    let volumes = Vec::from_iter(own.map(|transfer| transfer.volume.clone()));
+    if !volumes.is_empty() {
+        let folder: String = host.ask(Request::PutBack { docker_root: plan.docker_root.clone(), volumes }).await?;
+        say(&format!("{}: the replaced files are in {folder}", plan.hostname));
+    }
+    Ok(())
+}
+
+pub(super) async fn start_docker(run: &Run<'_>, host: &Host) -> anyhow::Result<()> {
+    host.tell(Request::StartDocker).await?;
+    if let Some(key) = &run.unlock_key
+        && host.get("/info").await?["Swarm"]["LocalNodeState"] == "locked"
+    {
+        host.post("/swarm/unlock", json!({ "UnlockKey": key.trim() })).await?;
+    }
+    Ok(())
 }
 
 /// Copies a volume between two hosts, which have no way to each other while no engine runs.
@@ -190,16 +232,7 @@ async fn carry(run: &Run<'_>, transfer: &Transfer) -> anyhow::Result<()> {
 /// Starts Docker with its nodes still paused. Left alone, it would place each task on any host, also on an outdated
 /// copy.
 async fn resume(run: &Run<'_>) -> anyhow::Result<()> {
-    each(run.planned(), async |(host, _)| {
-        host.tell(Request::StartDocker).await?;
-        if let Some(key) = &run.unlock_key
-            && host.get("/info").await?["Swarm"]["LocalNodeState"] == "locked"
-        {
-            host.post("/swarm/unlock", json!({ "UnlockKey": key.trim() })).await?;
-        }
-        Ok(())
-    })
-    .await?;
+    each(&run.hosts, async |host| start_docker(run, host).await).await?;
     let (manager, services) = (run.manager(), &run.record.plan.specs_for_return);
     for host in run.nodes() {
         manager.await_node(&host.node_id).await?;

@@ -74,7 +74,12 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
     }
     let (switched, verified) = (began.map(|began| began.elapsed()), run.verify().await?);
     let pause = switched.map(|switched| format!(" The switch took {} s.", (switched + verified).as_secs()));
-    println!("Everything runs on skep, in the swarm {}.{}", run.flags.name, pause.unwrap_or_default());
+    println!(
+        "Everything runs on skep, in the swarm {}{}.{}",
+        run.flags.name,
+        run.exceptions(),
+        pause.unwrap_or_default()
+    );
     println!(
         "`skep takeover --back` returns to Docker with the newer data; `skep takeover --finish` gives that way up."
     );

@@ -34,6 +34,12 @@ impl Run<'_> {
         self.record.plan.hosts.iter().filter(|host| !host.node_id.is_empty())
     }
 
+    /// Returns the words that limit "everything runs", if hosts were left out.
+    pub(super) fn exceptions(&self) -> String {
+        let hosts = self.record.plan.left_out.join(", ");
+        if hosts.is_empty() { hosts } else { format!(", except what has its data on {hosts}") }
+    }
+
     pub(super) async fn enter(&mut self, stage: Stage) -> anyhow::Result<()> {
         super::outage::protect(&stage);
         self.record.stage = stage;
@@ -52,23 +58,19 @@ impl Run<'_> {
     /// Lets Docker place tasks again, and starts the plain containers that the takeover has stopped.
     pub(super) async fn unpause(&mut self) -> anyhow::Result<()> {
         for host in self.nodes() {
-            self.manager()
-                .update(&format!("/nodes/{}", host.node_id), |spec| {
-                    spec["Availability"] = host.node_spec["Availability"].clone()
-                })
-                .await?;
+            self.restore_availability(host).await?;
         }
-        for (host, plan) in self.planned().filter(|_| self.record.stage == Stage::Resuming) {
-            for container in &plan.running {
-                // dockerd attaches to an overlay only once its node has a session.
-                let start = async || host.post(&format!("/containers/{container}/start"), Value::Null).await;
-                if let Err(error) = retry(PATIENCE / 4, start).await {
-                    ensure!(!host.is_lost(), error);
-                    say(&format!("{error:#}"));
-                }
+        if self.record.stage == Stage::Resuming {
+            for (host, plan) in self.planned() {
+                start_containers(host, plan).await?;
             }
         }
         self.enter(Stage::Returned).await
+    }
+
+    pub(super) async fn restore_availability(&self, host: &HostPlan) -> anyhow::Result<()> {
+        let restore = |spec: &mut Value| spec["Availability"] = host.node_spec["Availability"].clone();
+        self.manager().update(&format!("/nodes/{}", host.node_id), restore).await
     }
 
     /// Waits until as much runs as before, on whichever engine has the hosts. It must last for a moment.
@@ -109,4 +111,16 @@ impl Run<'_> {
         ensure!(missing.is_empty(), "not everything runs again:\n  {}", missing.join("\n  "));
         Ok(starts)
     }
+}
+
+pub(super) async fn start_containers(host: &Host, plan: &HostPlan) -> anyhow::Result<()> {
+    for container in &plan.running {
+        // dockerd attaches to an overlay only once its node has a session.
+        let start = async || host.post(&format!("/containers/{container}/start"), Value::Null).await;
+        if let Err(error) = retry(PATIENCE / 4, start).await {
+            ensure!(!host.is_lost(), error);
+            say(&format!("{error:#}"));
+        }
+    }
+    Ok(())
 }
