@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -16,6 +17,9 @@ use skep_client::Client;
 use crate::known_swarms::{KnownSwarm, KnownSwarms, docker_directory, store, variable};
 
 pub(crate) const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
+
+/// The name of the known swarm that this process talks to.
+pub(crate) static USED_SWARM: OnceLock<String> = OnceLock::new();
 
 #[derive(Args)]
 pub struct Daemon {
@@ -202,7 +206,7 @@ impl Daemon {
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         with_token(match self.known()? {
             Some((name, swarm)) => {
-                crate::other_manager::note_use(&name);
+                USED_SWARM.get_or_init(|| name.clone());
                 swarm.client(&name)?
             }
             None => self.as_docker_chooses()?,

@@ -2,7 +2,6 @@
 //!
 //! The command is not repeated: the dead manager may have carried it out, and some commands mean one host.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,16 +15,9 @@ use crate::known_swarms::{KnownSwarm, KnownSwarms};
 const PROBE_LIMIT: Duration = Duration::from_secs(15);
 const PROBE_OPTIONS: [&str; 3] = ["BatchMode=yes", "ConnectTimeout=10", "LogLevel=QUIET"];
 
-/// The name of the swarm that this process talks to.
-static USED: OnceLock<String> = OnceLock::new();
-
-pub(crate) fn note_use(name: &str) {
-    USED.get_or_init(|| name.to_owned());
-}
-
 /// Looks for a manager that answers, and stores it. Returns what the user must know.
 pub(crate) fn switch() -> Option<String> {
-    let name = USED.get()?;
+    let name = crate::context::USED_SWARM.get()?;
     let swarm = KnownSwarms::read().ok()?.swarms.remove(name).filter(|swarm| swarm.url.starts_with("ssh://"))?;
     let urls = std::iter::once(&swarm.url).chain(swarm.hosts.iter().filter(|url| **url != swarm.url));
     let probes = urls.map(|url| probe(name, KnownSwarm { url: url.clone(), ..swarm.clone() }));

@@ -203,7 +203,9 @@ impl Host {
             "RemoteAddrs": managers,
             "JoinToken": token,
         });
-        self.post("/swarm/join", request).await
+        let Err(error) = self.post("/swarm/join", request).await else { return Ok(()) };
+        // On a slow host the request times out, and the join goes on.
+        self.member().await?.map(drop).ok_or(error)
     }
 
     /// On a manager: waits until a node is ready in its role.
