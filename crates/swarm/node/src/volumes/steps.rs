@@ -66,9 +66,11 @@ impl Steps {
             if is_early && waited_since.is_none() {
                 continue;
             }
-            let outcome = follow_folder(store, writer_of, name, &orders[name], &step)
-                .and_then(|()| take(store, name, &orders[name], &step));
-            let waits = step == Step::SetAside && matches!(outcome, Err(VolumeError::Conflict(_)));
+            let of_folder = follow_folder(store, writer_of, name, &orders[name], &step);
+            // A task that was starting when its folder was set aside shows as a writer only at the next step.
+            let may_wait = of_folder.is_err() || step == Step::SetAside;
+            let outcome = of_folder.and_then(|()| take(store, name, &orders[name], &step));
+            let waits = may_wait && matches!(outcome, Err(VolumeError::Conflict(_)));
             if waits && is_early {
                 continue;
             }
@@ -199,5 +201,26 @@ mod tests {
         settle(&mut steps, &store, &orders, &[]);
         assert_eq!(store.marker("blocked"), Some(order.marker(1)));
         assert_eq!((steps.problems().len(), steps.retry_at()), (0, None));
+    }
+
+    #[tokio::test]
+    async fn a_writer_that_appears_while_its_folder_is_replaced_is_awaited() {
+        let root = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(root.path(), skep_image::no_events()).await.unwrap();
+        let (path, old) = (root.path().join("folder").display().to_string(), keep(1, Origin::Empty).marker(1));
+        store.create_anew("data", Labels::new()).unwrap();
+        store.mark("data", &old).unwrap();
+        store.set_aside("data").unwrap();
+        std::fs::write(HostFolder::at(&path).unwrap().prepare_copy(&old.key()).unwrap(), "old").unwrap();
+        let mut order = keep(2, Origin::SetAside(old.key()));
+        let Duty::Keep { labels, .. } = &mut order.duty else { unreachable!() };
+        labels.insert(FOLDER_LABEL.to_owned(), path.clone());
+        let orders = Orders::from([("data".to_owned(), order)]);
+
+        let mut steps = Steps::default();
+        steps.pass(&store, &|_| Some("db".to_owned()), &orders, &store.survey(&[].into()).unwrap(), &[].into());
+        assert_eq!((store.marker("data"), steps.problems()), (None, [].into()));
+        settle(&mut steps, &store, &orders, &[]);
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "old");
     }
 }
