@@ -1,7 +1,7 @@
 //! Sets and removes the swarm's backup target (ADR 0030).
 
 use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot};
+use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot, Work};
 use skep_model::error::Invalid;
 use skep_model::resource::Resource;
 use skep_model::service::ServiceSpec;
@@ -169,8 +169,10 @@ fn left_behind(old: &BackupTarget) -> String {
     format!("The backups in {} stay there. Reading them needs their recovery key, so keep your copy of it.", old.target)
 }
 
+/// An upkeep that nobody waits for does not count: the leader ends it with its target.
 fn check_idle(view: &View, slot: TargetSlot, verb: &str) -> Result<()> {
-    let mut under_way = view.all::<BackupRun>().filter(|run| run.spec.slot == slot && !run.status.stage.has_ended());
+    let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !matches!(run.work, Work::Upkeep(_)));
+    let mut under_way = view.all::<BackupRun>().filter(|run| counts(run.spec) && !run.status.stage.has_ended());
     match under_way.find_map(|run| run.spec.work.volumes().pop_first()) {
         Some(name) => Err(Denied::BadRequest(format!(
             "cannot {verb} the backup target while it is in use for {name}: wait, or run `skep volume cancel {name}`"

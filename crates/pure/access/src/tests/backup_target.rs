@@ -1,7 +1,7 @@
 //! Setting and removing the backup target.
 
-use skep_model::backup::{BackupTarget, Retention, TargetSlot};
-use skep_model::resource::ONLY;
+use skep_model::backup::{BackupRun, BackupTarget, Retention, TargetSlot, Work};
+use skep_model::resource::{ONLY, Resource};
 
 use super::backups::{back_up, with_target};
 use super::volumes::DATA;
@@ -97,4 +97,15 @@ fn only_another_target_counts_as_newly_created() {
     };
     let [first, same, other] = ["/backups", "/backups/", "/other"].map(&mut created_at);
     assert!(first == same && same < other, "{first} {same} {other}");
+}
+
+#[test]
+fn the_swarms_own_upkeep_does_not_hold_the_target() {
+    let mut swarm = with_target();
+    swarm.ask(ADMIN, &back_up(&[DATA])).unwrap();
+    let backup = swarm.view().all::<BackupRun>().next().unwrap().spec.clone();
+    swarm.end_runs();
+    let upkeep = BackupRun { work: Work::Upkeep(DATA.to_owned()), is_requested: false, ..backup };
+    swarm.change(swarm.view().put(Resource::with_status("upkeep", upkeep, Default::default())));
+    swarm.ask(ADMIN, &Intent::RemoveBackupTarget(TargetSlot::First)).unwrap();
 }
