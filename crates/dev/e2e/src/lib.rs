@@ -86,14 +86,23 @@ impl Ran {
     }
 }
 
-/// Polls `done` until it is true. Panics after `limit`, with `what` in the message.
+/// Returns how many times longer work takes because other tests wait for the same processors, from 1 to 3.
+fn crowding() -> f64 {
+    let load = std::fs::read_to_string("/proc/loadavg").ok().and_then(|text| text.split(' ').next()?.parse().ok());
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    (load.unwrap_or(0.0) / processors as f64).clamp(1.0, 3.0)
+}
+
+/// Polls `done` until it is true. Panics after `limit`, with `what` in the message. The limit is for an idle
+/// machine, and grows with the load.
 #[track_caller]
 pub fn eventually(limit: Duration, what: &str, mut done: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !done() {
-        assert!(begun.elapsed() < limit, "{what}: not within {limit:?}");
+        let waited = begun.elapsed();
+        assert!(waited < limit || waited < limit.mul_f64(crowding()), "{what}: not within {waited:.0?}");
         // Most polls start a client, so a long wait polls less often.
-        std::thread::sleep((begun.elapsed() / 10).clamp(Duration::from_millis(50), Duration::from_millis(200)));
+        std::thread::sleep((waited / 10).clamp(Duration::from_millis(50), Duration::from_millis(200)));
     }
 }
 

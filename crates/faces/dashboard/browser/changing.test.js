@@ -86,9 +86,9 @@ test("a service is scaled by keyboard alone, and restarted from the list", async
 
 test("a newer image is found and taken", async () => {
   /** @param {number} version */
-  const build = (version) => sh(`printf 'FROM skep/whoami\\nENV V=${version}' | docker build -q -t app -`);
+  const build = (version) => sh(`printf 'FROM busybox\\nENV V=${version}' | docker build -q -t app -`);
   build(1);
-  sh("docker service create -d --name app app");
+  sh("docker service create -d --name app --init app sleep 1d");
   const newer = build(2);
   await page.getByLabel("Filter services").fill("");
   await sees("app:latest");

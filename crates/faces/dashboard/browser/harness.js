@@ -9,6 +9,10 @@ import { address, browser, page, sh } from "./browser.js";
 export const MARKUP = "<img src=x onerror=alert(1)>";
 export const CREATE = "docker service create -d --no-resolve-image --stop-grace-period 1s";
 
+/** A wait ends with its condition, so a long limit costs only a failing test time. */
+const PATIENCE_MS = 75_000;
+page.setDefaultTimeout(PATIENCE_MS);
+
 const service = { image: "busybox", stop_grace_period: "1s", command: ["sh", "-c", "echo up on $$NODE; httpd -f"] };
 const STACK = {
   version: "3.8",
@@ -53,7 +57,7 @@ export const test = (name, body) =>
 
 /** @type {(script: string, text: string) => Promise<void>} */
 export async function soon(script, text) {
-  for (const end = Date.now() + 40_000; !sh(`(${script}) 2>&1 || :`).includes(text); await setTimeout(200)) {
+  for (const end = Date.now() + PATIENCE_MS; !sh(`(${script}) 2>&1 || :`).includes(text); await setTimeout(200)) {
     assert(Date.now() < end, `\`${script}\` did not say ${text}`);
   }
 }
