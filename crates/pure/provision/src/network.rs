@@ -1,6 +1,6 @@
 //! The addresses and ports by which hosts reach each other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -10,6 +10,8 @@ use skep_model::encryption::is_public;
 use crate::host::{Facts, Firewall};
 
 pub const DATA_PATH_PORT: u16 = 4789;
+/// A leader waits 100 ms for the answer to a heartbeat, and the follower needs some of that.
+const MAX_MANAGER_ROUND_TRIP_MS: i64 = 80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Port {
@@ -26,8 +28,14 @@ impl Port {
     }
 }
 
-/// The packets that a host has got: their senders, and its own ports.
-pub type Heard = BTreeSet<(Ipv4Addr, Port)>;
+/// The packets that a host has got.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Heard {
+    /// Their senders, and its own ports.
+    pub ports: BTreeSet<(Ipv4Addr, Port)>,
+    /// The shortest time from each sender. It includes the difference of the two clocks, which the way back cancels.
+    pub delays_ms: BTreeMap<Ipv4Addr, i64>,
+}
 
 /// All ports of a swarm. The last one is that of encrypted traffic.
 pub fn ports(data_path: u16) -> [Port; 5] {
@@ -66,7 +74,7 @@ pub fn closed(hosts: &[&Facts], addresses: &[Ipv4Addr], heard: &[Heard], ports: 
     let mut sentences = Vec::new();
     for ((host, own), heard) in hosts.iter().zip(addresses).zip(heard) {
         for sender in addresses.iter().filter(|sender| *sender != own) {
-            let missed = ports.iter().filter(|port| !heard.contains(&(*sender, **port))).map(|port| port.parts());
+            let missed = ports.iter().filter(|port| !heard.ports.contains(&(*sender, **port))).map(|port| port.parts());
             let missed = Vec::from_iter(missed.map(|(number, protocol)| format!("{number}/{protocol}"))).join(", ");
             if !missed.is_empty() {
                 sentences.push(format!(
@@ -77,6 +85,22 @@ pub fn closed(hosts: &[&Facts], addresses: &[Ipv4Addr], heard: &[Heard], ports: 
         }
     }
     sentences
+}
+
+/// Returns a sentence if two of the managers, which are positions, are too far apart to keep a leader.
+pub fn far_managers(hosts: &[&Facts], addresses: &[Ipv4Addr], heard: &[Heard], managers: &[usize]) -> Option<String> {
+    let delay = |from: usize, to: usize| heard.get(to)?.delays_ms.get(&addresses[from]).copied();
+    let pairs = managers.iter().flat_map(|one| managers.iter().map(move |other| (*one, *other)));
+    let round_trips =
+        pairs.filter_map(|(one, other)| Some((delay(one, other)?.saturating_add(delay(other, one)?), one, other)));
+    let (longest, later, earlier) = round_trips.max()?;
+    (longest > MAX_MANAGER_ROUND_TRIP_MS).then(|| {
+        format!(
+            "a round trip between {} and {} takes {longest} ms, and managers need at most \
+             {MAX_MANAGER_ROUND_TRIP_MS} ms to keep a leader",
+            hosts[earlier].destination, hosts[later].destination
+        )
+    })
 }
 
 impl Firewall {
@@ -146,5 +170,16 @@ mod tests {
             "[[203.0.113.1, 203.0.113.2]]"
         );
         assert_eq!(chosen(&[("a", "10.0.0.4"), ("alias-of-a", "10.0.0.4")]), "[]");
+    }
+
+    #[test]
+    fn a_far_host_may_be_a_worker_and_a_wrong_clock_is_no_distance() {
+        let hosts = ["a", "b", "c"].map(|name| Facts { destination: name.to_owned(), ..Facts::default() });
+        let addresses = [0, 1, 2].map(Ipv4Addr::from_bits);
+        let heard = [[0, 9001, 70], [-8999, 0, -8925], [70, 9075, 0]]
+            .map(|delays| Heard { delays_ms: addresses.into_iter().zip(delays).collect(), ..Heard::default() });
+        let refusal = |managers| far_managers(&hosts.each_ref(), &addresses, &heard, managers);
+        assert_eq!(refusal(&[0, 1]), None);
+        assert!(refusal(&[0, 1, 2]).unwrap().contains("between b and c takes 150 ms"));
     }
 }

@@ -17,8 +17,11 @@ fi
 id -Gn | grep -qw docker && fact group docker
 [ -d /run/systemd/system ] && fact init systemd
 if has dpkg; then fact packages deb; elif has rpm2archive; then fact packages rpm; fi
-has skep && fact program "$(command -v skep)"
-skep provision --help >/dev/null 2>&1 && fact can provision
+# A package whose installation has failed or was interrupted is installed again.
+if has skep && ! dpkg-query -s skep 2>/dev/null | grep -Eq '^Status:.* (half-|unpacked)'; then
+    fact program "$(command -v skep)"
+    skep provision --help >/dev/null 2>&1 && fact can provision
+fi
 systemctl -q is-enabled skep.service 2>/dev/null && fact enabled skep
 grep -qsx dockerd /proc/[0-9]*/comm && fact running dockerd
 if ! systemctl show -p Id docker.service 2>/dev/null | grep -q skep; then

@@ -21,6 +21,17 @@ pub fn newest_change(nodes: &[Value]) -> Option<u64> {
     nodes.iter().filter_map(|node| node["Version"]["Index"].as_u64()).max()
 }
 
+/// Returns the positions of all managers after the setup, or none if it adds no manager to another.
+pub fn grown_managers(hosts: &[&Facts], entries: &[Entry]) -> Vec<usize> {
+    let grows = entries.iter().any(|entry| matches!(entry, Entry::JoinAsManager | Entry::Promote));
+    let leads = |position: &usize| match entries[*position] {
+        Entry::Init | Entry::JoinAsManager | Entry::Promote => true,
+        Entry::JoinAsWorker => false,
+        Entry::Stay => hosts[*position].member.as_ref().is_some_and(|member| member.is_manager),
+    };
+    (0..hosts.len()).filter(|position| grows && leads(position)).collect()
+}
+
 /// Returns what each host does. `nodes` is the newest list of the managers among them.
 pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Result<Vec<Entry>, String> {
     let node_of = |host: &Facts| {

@@ -10,7 +10,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde_json::Value;
 use skep_provision::host::{Facts, Remarks, swarm_id};
-use skep_provision::network::{self, Port};
+use skep_provision::network::{Heard, Port};
 use skep_provision::protocol::Request;
 
 use super::downloads::Downloads;
@@ -155,12 +155,8 @@ pub(super) async fn examine(hosts: &[Host], remarks: &mut Remarks) -> anyhow::Re
     Ok(())
 }
 
-/// Returns a sentence for each closed way. A firewall that [`open_firewalls`] knows does not count.
-pub(super) async fn closed_ports(
-    hosts: &[Host],
-    addresses: &[Ipv4Addr],
-    ports: &[Port],
-) -> anyhow::Result<Vec<String>> {
+/// Returns what each host gets from the others. A firewall that [`open_firewalls`] knows does not count.
+pub(super) async fn try_ports(hosts: &[Host], addresses: &[Ipv4Addr], ports: &[Port]) -> anyhow::Result<Vec<Heard>> {
     if hosts.len() == 1 {
         return Ok(Vec::new());
     }
@@ -172,8 +168,7 @@ pub(super) async fn closed_ports(
         host.tell(Request::Knock { from: *from, to: addresses.to_vec(), ports: ports.to_vec() }).await
     })
     .await?;
-    let heard = each(hosts, async |host| host.ask(Request::Heard).await).await?;
-    Ok(network::closed(&facts(hosts), addresses, &heard, ports))
+    each(hosts, async |host| host.ask(Request::Heard).await).await
 }
 
 pub(super) async fn open_firewalls(

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use skep_model::doctor::Diagnosis;
 use skep_provision::host::Remarks;
 use skep_provision::json::text;
-use skep_provision::network::{self, DATA_PATH_PORT, Port};
+use skep_provision::network::{self, DATA_PATH_PORT, Heard, Port};
 use skep_provision::protocol::Request;
-use skep_provision::setup::{Entry, describe, entries, newest_change};
+use skep_provision::setup::{Entry, describe, entries, grown_managers, newest_change};
 use skep_provision::takeover::Record;
 
 use super::extras::ExtraFlags;
@@ -77,14 +77,20 @@ impl Setup {
                 host.facts.member = host.member().await?;
             }
         }
-        self.fleet.check_name(&hosts)?;
+
         let data_path = match first_manager(&hosts) {
             Some(manager) => serde_json::from_value(manager.get("/swarm").await?["DataPathPort"].take())?,
             None => DATA_PATH_PORT,
         };
         let ports = network::ports(data_path);
-        let addresses = self.check(&hosts, &ports).await?;
+        let (addresses, heard) = self.check(&hosts, &ports).await?;
         let entries = self.entries(&hosts).await.context("nothing was changed")?;
+        self.fleet.check_name(&hosts)?;
+        if let Some(far) =
+            network::far_managers(&facts(&hosts), &addresses, &heard, &grown_managers(&facts(&hosts), &entries))
+        {
+            fleet::refuse(&[format!("{far}: add --managers 1, or name hosts that are near each other first")])?;
+        }
         let is_unused = match first_manager(&hosts) {
             Some(manager) => manager.list("/services").await?.is_empty(),
             None => true,
@@ -131,8 +137,8 @@ impl Setup {
         Ok(())
     }
 
-    /// Returns the hosts' addresses, or everything that stands in the way.
-    async fn check(&self, hosts: &[Host], ports: &[Port]) -> anyhow::Result<Vec<Ipv4Addr>> {
+    /// Returns the hosts' addresses and what they get from each other, or everything that stands in the way.
+    async fn check(&self, hosts: &[Host], ports: &[Port]) -> anyhow::Result<(Vec<Ipv4Addr>, Vec<Heard>)> {
         let mut remarks = Remarks::default();
         for host in hosts.iter().filter(|host| host.facts.has_dockerd && !self.replace_docker) {
             remarks.refusals.push(format!(
@@ -153,19 +159,23 @@ impl Setup {
         fleet::examine(hosts, &mut remarks).await?;
         let mut tried = Vec::new();
         for choice in network::choices(&facts(hosts), self.subnet) {
-            tried.push((fleet::closed_ports(hosts, &choice, ports).await?, choice));
+            let heard = fleet::try_ports(hosts, &choice, ports).await?;
+            tried.push((network::closed(&facts(hosts), &choice, &heard, ports), (choice, heard)));
             if tried.iter().any(|(closed, _)| closed.is_empty()) {
                 break;
             }
         }
         let no_address = || {
-            (vec!["not every host has an IPv4 address of its own in the network: see --subnet".to_owned()], Vec::new())
+            (
+                vec!["not every host has an IPv4 address of its own in the network: see --subnet".to_owned()],
+                Default::default(),
+            )
         };
-        let (closed, addresses) =
+        let (closed, best) =
             tried.into_iter().min_by_key(|(closed, _)| closed.concat().len()).unwrap_or_else(no_address);
         remarks.refusals.extend(closed);
         crate::stack::warn(&remarks.notes);
-        fleet::refuse(&remarks.refusals).and(Ok(addresses))
+        fleet::refuse(&remarks.refusals).and(Ok(best))
     }
 
     fn forgets(&self, node: &Value) -> bool {

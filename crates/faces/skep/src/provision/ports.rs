@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, connect, send, setsockopt, socket,
@@ -15,6 +15,8 @@ use skep_provision::network::{Heard, Port};
 const ROUNDS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(250);
 const BUFFER_BYTES: usize = 8 << 20;
+/// A UDP packet has these bytes, and then the time at which it was sent.
+const MARK: &[u8] = b"skep knock";
 
 /// Its threads end when it is dropped.
 #[derive(Default)]
@@ -38,11 +40,17 @@ impl Listener {
             std::thread::spawn(move || {
                 let mut packet = [0; 64];
                 while heard.strong_count() > 0 {
-                    if let Some(found) = raw.recv(&mut packet).ok().and_then(|length| parse(&packet[..length]))
+                    if let Ok(length) = raw.recv(&mut packet)
+                        && let Some(found) = parse(&packet[..length])
                         && ports.contains(&found.1)
                         && let Some(heard) = heard.upgrade()
                     {
-                        locked(&heard).insert(found);
+                        let mut heard = locked(&heard);
+                        heard.ports.insert(found);
+                        if let Some(delay) = delay_ms(&packet[..length]) {
+                            let shortest = heard.delays_ms.entry(found.0).or_insert(delay);
+                            *shortest = delay.min(*shortest);
+                        }
                     }
                 }
             });
@@ -53,6 +61,15 @@ impl Listener {
     pub(super) fn heard(self) -> Heard {
         locked(&self.0).clone()
     }
+}
+
+fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0)
+}
+
+fn delay_ms(packet: &[u8]) -> Option<i64> {
+    let (start, sent) = packet.split_last_chunk()?;
+    start.ends_with(MARK).then(|| now_ms().saturating_sub(i64::from_be_bytes(*sent)))
 }
 
 /// Returns the sender of an IPv4 packet, and the port that it goes to.
@@ -81,7 +98,9 @@ pub(super) fn knock(from: Ipv4Addr, to: &[Ipv4Addr], ports: &[Port]) -> anyhow::
             // Behind NAT the address is not the host's own.
             let _ = bind(sender.as_raw_fd(), &address(from, 0));
             let _ = connect(sender.as_raw_fd(), &address(host, number));
-            let _ = send(sender.as_raw_fd(), &[], MsgFlags::MSG_NOSIGNAL);
+            if kind == SockType::Datagram {
+                let _ = send(sender.as_raw_fd(), &[MARK, &now_ms().to_be_bytes()].concat(), MsgFlags::empty());
+            }
         }
         std::thread::sleep(PAUSE);
     }

@@ -163,7 +163,12 @@ async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
     // Docker's nodes have proved the managers' port.
     let [_, gossip_tcp, gossip_udp, data_path, tunnel] = ports(plan);
     let needed = Vec::from_iter([gossip_tcp, gossip_udp, data_path].into_iter().chain(is_encrypted.then_some(tunnel)));
-    remarks.refusals.extend(fleet::closed_ports(&run.hosts, &addresses(plan), &needed).await?);
+    let (facts, addresses) = (fleet::facts(&run.hosts), addresses(plan));
+    let heard = fleet::try_ports(&run.hosts, &addresses, &needed).await?;
+    remarks.refusals.extend(network::closed(&facts, &addresses, &heard, &needed));
+    let managers = Vec::from_iter((0..plan.hosts.len()).filter(|position| plan.hosts[*position].is_manager()));
+    let far = network::far_managers(&facts, &addresses, &heard, &managers);
+    remarks.refusals.extend(far.map(|far| format!("{far}: make the far ones workers with `docker node demote`")));
 
     let containers = survey.hosts.iter().zip(&plan.hosts).flat_map(|(found, host)| {
         found.containers.iter().filter(|container| host.containers.iter().any(|own| own == name(container)))
