@@ -246,7 +246,12 @@ fn a_host_that_was_left_out_follows_with_its_rows_in_both_directions() {
     shell.sh("skep lab start --name $LAB node2").ok();
     boot(&shell, 2);
     laptop(&shell, "skep setup -y root@server1 root@server2").fails("its takeover is not complete");
+    on(&shell, 2, "cp /etc/skep/takeover.json /run/earlier");
     laptop(&shell, "skep takeover -y root@server2").ok();
+    shell.says("docker service ls", "1/1");
+    // As if the command had been interrupted before its last write.
+    on(&shell, 2, "cp /run/earlier /etc/skep/takeover.json");
+    laptop(&shell, &format!("{TAKEOVER}; skep setup --dry-run root@server1 root@server2")).ok();
     database.assert_whole();
     shell.lab.lab(&["kill", "node2"]).ok();
     shell.soon("docker node ls", "Down");

@@ -136,6 +136,10 @@ impl Takeover {
                 host.facts.destination
             );
         }
+        // An interruption can have left some hosts with an earlier stage, at which `skep setup` would refuse them.
+        if run.record.stage == Stage::Done && self.leave_out.is_empty() && !self.fleet.dry_run {
+            run.write_record().await?;
+        }
         let result = match &run.record.stage {
             Stage::Done | Stage::Finished if self.finish => return finish(run).await,
             _ if self.finish => bail!("there is no completed takeover to finish"),

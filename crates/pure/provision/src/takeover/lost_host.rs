@@ -2,16 +2,41 @@
 
 use std::collections::BTreeSet;
 
-use super::types::{HostPlan, Record, Stage};
+use serde_json::Value;
+
+use super::types::{HostPlan, Plan, Record, Stage};
+use crate::host::Facts;
 use crate::json::{items, name, push, text};
+
+impl Plan {
+    /// Returns a host's position. Cloned servers can have the same name, so its address counts first.
+    pub fn position_of(&self, facts: &Facts) -> Option<usize> {
+        let named = || self.hosts.iter().enumerate().filter(|(_, host)| host.hostname == facts.hostname);
+        let has_address = |host: &HostPlan| host.address.parse().is_ok_and(|own| facts.addresses.contains(&own));
+        named().find(|(_, host)| has_address(host)).or(named().next()).map(|(position, _)| position)
+    }
+}
+
+impl HostPlan {
+    /// Returns a sentence for each service that had tasks on this host, and lacks some now.
+    pub fn lacking_services(&self, services_with_status: &[Value]) -> Vec<String> {
+        let lack = |service: &Value| {
+            let count = |field: &str| service["ServiceStatus"][field].as_u64().unwrap_or(0);
+            let (running, desired) = (count("RunningTasks"), count("DesiredTasks"));
+            let had_tasks = self.tasks.get(name(service)).is_some_and(|tasks| *tasks > 0);
+            (had_tasks && running < desired).then(|| format!("{} runs {running} of {desired} tasks", name(service)))
+        };
+        services_with_status.iter().filter_map(lack).collect()
+    }
+}
 
 impl Record {
     /// Returns a host's position in its own record, if this newer one has come to an end without it.
-    pub fn left_out(&self, own: &Self, hostname: &str) -> Option<usize> {
+    pub fn left_out(&self, own: &Self, facts: &Facts) -> Option<usize> {
         let has_ended = matches!(self.stage, Stage::Returned | Stage::Done | Stage::Finished);
-        let is_missing = self.plan.hosts.iter().all(|host| host.hostname != hostname);
-        let position = own.plan.hosts.iter().position(|host| host.hostname == hostname);
-        position.filter(|_| has_ended && is_missing && own.stage != Stage::Returned)
+        let position = own.plan.position_of(facts)?;
+        let is_missing = self.plan.hosts.iter().all(|host| host.node_id != own.plan.hosts[position].node_id);
+        (has_ended && is_missing && own.stage != Stage::Returned).then_some(position)
     }
 
     /// Adds a host that was left out, and has followed.

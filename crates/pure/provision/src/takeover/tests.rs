@@ -94,3 +94,19 @@ fn a_service_that_has_run_to_its_end_stays_ended_and_returns_to_its_data() {
     assert_eq!(plan.objects.services[0].request["Mode"]["Replicated"]["Replicas"], 0);
     assert_eq!(constraints(&plan.specs_for_return[0]), &json!(["node.id == id0"]));
 }
+
+#[test]
+fn a_host_that_was_left_out_is_told_from_another_with_its_name() {
+    let mut own = Record { serial: 1, stage: Stage::Joining, plan: plan(&swarm(&[1])), specs: Default::default() };
+    for (position, host) in own.plan.hosts.iter_mut().enumerate() {
+        (host.hostname, host.address) = ("debian".to_owned(), format!("10.0.0.{position}"));
+    }
+    let mut newest = Record { stage: Stage::Done, ..own.clone() };
+    newest.leave_out(2).unwrap();
+    let facts = |last| crate::host::Facts {
+        hostname: "debian".to_owned(),
+        addresses: vec![[10, 0, 0, last].into()],
+        ..Default::default()
+    };
+    assert_eq!([1, 2].map(|last| newest.left_out(&own, &facts(last))), [None, Some(2)]);
+}

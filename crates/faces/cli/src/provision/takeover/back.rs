@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_provision::host::quoted;
-use skep_provision::json::{name, text};
+use skep_provision::json::{items, name, text};
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{self, HostPlan, Place, Plan, Stage, Transfer};
 
@@ -103,7 +104,8 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
                 || own.volumes.iter().any(|planned| planned.name == volume)
         };
         let listed = host.get("/volumes").await.unwrap_or_default();
-        for new in skep_provision::json::items(&listed["Volumes"]).iter().map(name).filter(|volume| !returns(volume)) {
+        let with_files = items(&listed["Volumes"]).iter().filter(|volume| volume["Labels"][FOLDER_LABEL].is_null());
+        for new in with_files.map(name).filter(|volume| !returns(volume)) {
             say(&format!(
                 "The volume {new} on {} is newer than the takeover, and stays in skep's data root.",
                 own.hostname

@@ -11,7 +11,7 @@ use skep_provision::takeover::{self, HostPlan, Record, Stage};
 use super::back::{held_volumes, mirror_own, put_back, start_docker};
 use super::run::{Run, start_containers};
 use crate::provision::fleet::say;
-use crate::provision::host::Host;
+use crate::provision::host::{Host, retry};
 
 pub(super) struct Latecomer<'a> {
     host: &'a Host,
@@ -23,7 +23,7 @@ pub(super) struct Latecomer<'a> {
 pub(super) async fn find<'a>(hosts: &'a [Host], newest: &Record) -> anyhow::Result<Option<Latecomer<'a>>> {
     for host in hosts {
         if let Some(record) = host.ask::<Option<Record>>(Request::ReadRecord).await?
-            && let Some(position) = newest.left_out(&record, &host.facts.hostname)
+            && let Some(position) = newest.left_out(&record, &host.facts)
         {
             return Ok(Some(Latecomer { host, record, position }));
         }
@@ -36,6 +36,16 @@ async fn enter(host: &Host, record: &mut Record, stage: Stage) -> anyhow::Result
     host.tell(Request::WriteRecord(Box::new(record.clone()))).await
 }
 
+fn require_docker_off(host: &Host) -> anyhow::Result<()> {
+    ensure!(
+        !host.facts.is_docker_unit_active,
+        "dockerd was started by hand on {}. If it has the newer data, remove /etc/skep/takeover.json there. \
+         Otherwise stop it",
+        host.facts.destination
+    );
+    Ok(())
+}
+
 pub(super) async fn to_skep(
     run: &Run<'_>,
     Latecomer { host, mut record, position }: Latecomer<'_>,
@@ -46,12 +56,16 @@ pub(super) async fn to_skep(
         "{} was left out of a return to Docker: add --back",
         plan.hostname
     );
+    let has_last_copy = !matches!(record.stage, Stage::Pausing | Stage::Stopping);
+    if has_last_copy {
+        require_docker_off(host)?;
+    }
     say(&format!("{} was left out of the takeover. Its containers stop, and it joins with its data.", plan.hostname));
     if run.flags.dry_run {
         return Ok(());
     }
     run.flags.confirm()?;
-    if matches!(record.stage, Stage::Pausing | Stage::Stopping) {
+    if !has_last_copy {
         host.tell(Request::StopDocker).await?;
         host.tell(Request::Mirror { pairs: plan.copies(), is_last: true }).await?;
         enter(host, &mut record, Stage::Joining).await?;
@@ -60,8 +74,10 @@ pub(super) async fn to_skep(
     host.tell(Request::PlaceVolumes(plan.clone())).await?;
     enter(host, &mut record, Stage::Starting).await?;
 
-    let host_of = |plan: &HostPlan| run.hosts.iter().find(|host| host.facts.hostname == plan.hostname);
-    let manager = host_of(&run.record.plan.hosts[0]).context("the takeover's first manager was not reached")?;
+    let mut whole = run.record.clone();
+    whole.take_in(plan.clone());
+    let host_at = |position| run.hosts.iter().find(|host| whole.plan.position_of(&host.facts) == Some(position));
+    let manager = host_at(0).context("the takeover's first manager was not reached")?;
     if host.member().await?.is_none() {
         host.join(&plan.address, manager, plan.is_manager()).await?;
     }
@@ -72,13 +88,22 @@ pub(super) async fn to_skep(
     let failures: Vec<String> = host.ask(Request::AdoptContainers(plan.clone())).await?;
     ensure!(failures.is_empty(), "skep has not taken everything:\n  {}", failures.join("\n  "));
 
-    let mut whole = run.record.clone();
-    whole.take_in(plan);
-    for host in whole.plan.hosts.iter().filter_map(host_of) {
+    for host in (0..whole.plan.hosts.len()).filter_map(host_at) {
         host.tell(Request::WriteRecord(Box::new(whole.clone()))).await?;
     }
-    println!("skep has {}, and starts the tasks that waited for it.", host.facts.hostname);
+    await_tasks(run, manager, &plan).await.with_context(|| format!("skep has {}", plan.hostname))?;
+    println!("skep has {}, and its services run.", plan.hostname);
     Ok(())
+}
+
+async fn await_tasks(run: &Run<'_>, manager: &Host, plan: &HostPlan) -> anyhow::Result<()> {
+    say("Waiting for the services that had tasks there");
+    retry(run.timeout, async || {
+        let lacking = plan.lacking_services(&manager.list("/services?status=true").await?);
+        ensure!(lacking.is_empty(), "not everything runs again:\n  {}", lacking.join("\n  "));
+        Ok(())
+    })
+    .await
 }
 
 /// Updates the services whose constraints still have Docker's id of a node.
@@ -114,12 +139,9 @@ pub(super) async fn to_docker(
     run.flags.confirm()?;
     if !matches!(record.stage, Stage::PuttingBack(_) | Stage::Resuming) {
         let held = held_volumes(host, &record.plan).await?;
-        ensure!(
-            held.is_empty() || !host.facts.is_docker_unit_active,
-            "dockerd was started by hand on {}. If it has the newer data, remove /etc/skep/takeover.json there. \
-             Otherwise stop it",
-            plan.hostname
-        );
+        if !held.is_empty() {
+            require_docker_off(host)?;
+        }
         let transfers = takeover::late_transfers(&record, position, held, left).map_err(anyhow::Error::msg)?;
         for request in [Request::StopSkep, Request::TearDown, Request::StopDocker] {
             host.tell(request).await?;
@@ -136,6 +158,7 @@ pub(super) async fn to_docker(
     run.restore_availability(&plan).await?;
     start_containers(host, &plan).await?;
     enter(host, &mut record, Stage::Returned).await?;
-    println!("Docker has {} again, and starts its tasks.", plan.hostname);
+    await_tasks(run, run.manager(), &plan).await.with_context(|| format!("Docker has {}", plan.hostname))?;
+    println!("Docker has {} again, and its services run.", plan.hostname);
     Ok(())
 }

@@ -44,6 +44,10 @@ impl Run<'_> {
         super::outage::protect(&stage);
         self.record.stage = stage;
         self.record.serial += 1;
+        self.write_record().await
+    }
+
+    pub(super) async fn write_record(&self) -> anyhow::Result<()> {
         tell_all(&self.hosts, Request::WriteRecord(Box::new(self.record.clone()))).await
     }
 
