@@ -78,6 +78,10 @@ impl Engine {
     pub async fn exec_create(&self, key: &str, config: ExecConfig) -> Result<String> {
         crate::rules::exec(&config)?;
         let container = self.find(key)?;
+        // A task names its container while that starts.
+        if container.record().state.status == Status::Created {
+            drop(container.operation.lock().await);
+        }
         check_running(&container.record())?;
         // Checked here, because a client that starts an exec can no longer read a status.
         if !config.user.is_empty() {
