@@ -41,7 +41,10 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
     if let Some(admitted) = workload_owner::intercept(request, intent)? {
         return Ok(admitted);
     }
-    let as_edit = |admitted| stacks::edits::note(view, templates::update_users(request, admitted)?);
+    let as_edit = |admitted| {
+        let admitted = stacks::chores::start_updated(view, admitted);
+        stacks::edits::note(view, templates::update_users(request, admitted)?)
+    };
     match intent {
         Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
         Intent::UpdateService { reference, version, spec, credentials, pin_image } => {
@@ -74,6 +77,9 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::RemoveStack { name } => stacks::removal::remove(request, name),
         Intent::Follow { stack, source, commit } => git::follow(request, stack, source, commit),
         Intent::Unfollow { stack } => git::unfollow(request, stack),
+        Intent::Chore(wish) => stacks::chores::admit(request, wish),
+        Intent::RunOnce { stack, wish } => stacks::one_off::create(request, stack, wish),
+        Intent::RenewRun { reference, starts } => stacks::one_off::renew(request, reference, *starts),
         Intent::CreateNetwork { spec, default_options } => networks::create(request, spec, default_options),
         Intent::RemoveNetwork { reference } => networks::remove(request, reference),
         Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
@@ -146,6 +152,9 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveStack { .. }
         | Intent::Follow { .. }
         | Intent::Unfollow { .. }
+        | Intent::Chore(_)
+        | Intent::RunOnce { .. }
+        | Intent::RenewRun { .. }
         | Intent::CompleteTransfer { .. }
         | Intent::CreateNetwork { .. }
         | Intent::RemoveNetwork { .. }

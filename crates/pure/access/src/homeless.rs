@@ -36,7 +36,8 @@ pub fn data_without_home(view: &View) -> Vec<HomelessData> {
     let mut mounted = BTreeSet::new();
     let mut excused = BTreeSet::new();
     let is_off = |labels: &Labels| labels.get(SCHEDULE_LABEL).is_some_and(|value| value == "off");
-    for service in view.services().filter(|service| !service.spec.labels.contains_key(LOADER_LABEL)) {
+    let lasting = view.services().filter(|service| view.one_off_run(&service.id).is_none());
+    for service in lasting.filter(|service| !service.spec.labels.contains_key(LOADER_LABEL)) {
         let spec = &service.spec;
         for mount in spec.task.mounts() {
             let is_excused = is_off(&spec.labels) || mount.volume.as_ref().is_some_and(|it| is_off(&it.labels));

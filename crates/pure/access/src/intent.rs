@@ -12,6 +12,7 @@ use skep_model::resource::{Resource, ResourceKey};
 use skep_model::secret::SecretBytes;
 use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::stack::Origin;
+use skep_model::stack::chores::RunRequest;
 use skep_model::stack::git::GitSource;
 use skep_model::stack::wish::StackWish;
 use skep_model::volume::Marker;
@@ -66,6 +67,10 @@ pub enum Intent {
     /// The stack follows a branch, whose present `commit` the caller has just deployed.
     Follow { stack: String, source: Box<GitSource>, commit: String },
     Unfollow { stack: String },
+    Chore(ChoreWish),
+    RunOnce { stack: String, wish: Box<RunRequest> },
+    /// The client of a one-off run is still there. With `starts`, it has attached.
+    RenewRun { reference: String, starts: bool },
 
     /// `default_options` are this daemon's for the driver. They need no admin.
     CreateNetwork { spec: Box<NetworkSpec>, default_options: Labels },
@@ -148,7 +153,10 @@ impl Intent {
 
     /// Whether a batch without changes means that all is as wished, so that the log gets no entry.
     pub fn may_change_nothing(&self) -> bool {
-        matches!(self, Self::Deploy(_) | Self::WriteObjects(_) | Self::RollBackStack(_) | Self::SetBlob { .. })
+        matches!(
+            self,
+            Self::Deploy(_) | Self::WriteObjects(_) | Self::RollBackStack(_) | Self::SetBlob { .. } | Self::Chore(_)
+        )
     }
 }
 
@@ -186,6 +194,9 @@ pub struct Deployment {
     pub credentials: BTreeMap<String, SecretBytes>,
     /// This daemon's options for overlay networks. They need no admin.
     pub default_network_options: Labels,
+    /// Names of the only services that change, with those that they depend on. Empty for all.
+    pub services: Vec<String>,
+    pub no_deps: bool,
     pub consent: Consent,
 }
 
@@ -214,6 +225,8 @@ impl Deployment {
             takes_back_writers: false,
             credentials: BTreeMap::new(),
             default_network_options: Labels::new(),
+            services: Vec::new(),
+            no_deps: false,
             consent: Consent::default(),
         }
     }
@@ -229,6 +242,27 @@ pub struct StackRollback {
     pub basis: String,
     pub takes_back_writers: bool,
     pub consent: Consent,
+}
+
+/// Work on the services of a stack that makes no revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Chore {
+    Stop,
+    Start,
+    Restart,
+    Pull,
+}
+
+#[derive(Clone, Debug)]
+pub struct ChoreWish {
+    pub chore: Chore,
+    pub stack: String,
+    /// Names as in the Compose file. Empty for all.
+    pub services: Vec<String>,
+    /// A restart leaves out the services that would follow it.
+    pub no_deps: bool,
+    /// Replaces the grace period of the tasks that end.
+    pub grace: Option<Duration>,
 }
 
 /// A backup target as the user wrote it. An empty text is not given.

@@ -54,8 +54,8 @@ pub use facts::{
 pub use homeless::{HomelessData, data_without_home};
 pub use images::{ImageRights, stack_of};
 pub use intent::{
-    BlobKind, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom, RestoreWish, RotateTokens,
-    SigningRoot, StackRollback, TargetWish,
+    BlobKind, Chore, ChoreWish, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom,
+    RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
 };
 pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
 pub use kinds::git;

@@ -36,6 +36,7 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
             all.pools.extend(pool.map(|members| (backend.to_string(), members)));
         }
     }
+    all.stopped.extend(set.routed.values().filter(|service| service.is_stopped).map(|service| service.name.clone()));
     let counted = set.meters.iter().filter(|(_, meter)| meter.counts_requests);
     all.meters.extend(counted.filter_map(|(id, meter)| Some((set.routed.get(id)?.name.clone(), meter.clone()))));
     for ((network, task_id), task) in &set.endpoints {

@@ -118,3 +118,12 @@ pub struct SetReply {
     pub services: Vec<String>,
     pub warnings: Vec<String>,
 }
+
+/// The reply to a stop, start, restart, pull or one-off run. The leader carries it out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ChoreReply {
+    /// Full names of the services that it concerns: after a pull those with a newer image, after a run its own.
+    pub services: Vec<String>,
+    pub warnings: Vec<String>,
+}

@@ -20,6 +20,16 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Project, Problem> {
     run(&mut reader, options).map_err(|problem| with_excerpt(problem, &reader.sources))
 }
 
+/// Returns a project's name. It reads no more than that needs, so a missing variable or env file is no error.
+pub fn project_name(files: &dyn Files, options: &Options) -> Result<String, Problem> {
+    let working_directory = path::clean(&options.working_directory);
+    let reader = &mut Reader::new(files, &working_directory);
+    let mut variables = Variables::new(files);
+    let found = discover::find(reader, options, &mut variables)?;
+    let documents = model::read_documents(reader, &found.files)?;
+    discover::project_name(reader, options, &variables, &found.directory, &documents)
+}
+
 /// Returns the variables of env files, as `--env-file` reads them. `paths` are absolute, and the last file wins.
 /// The variables of `files` are used where a value names them, and are not returned.
 pub fn load_variables(files: &dyn Files, paths: &[String]) -> Result<BTreeMap<String, String>, Problem> {

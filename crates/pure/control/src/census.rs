@@ -52,6 +52,7 @@ impl Census {
             tasks.filter(|task| (!is_job || task.job_iteration == iteration) && counts(task)).count() as u64
         };
         let desired = match service.spec.mode {
+            _ if view.is_stopped(&service.id) => 0,
             _ if timetable.is_some() => {
                 view.tasks_of_service(&service.id).filter(|task| task.is_live() && !view.is_lost(task)).count() as u64
             }
@@ -93,7 +94,7 @@ pub(crate) fn done_slots(view: &View, service: &Service) -> BTreeSet<SlotKey> {
 
 /// The nodes on which a task of a global service or job should run now. Those where it has done its work are left out.
 pub fn desired_nodes<'a>(view: &'a View, service: &Service) -> BTreeSet<&'a NodeId> {
-    if view.is_scheduled(&service.spec) {
+    if view.is_scheduled(&service.spec) || view.is_stopped(&service.id) {
         return BTreeSet::new();
     }
     let (mut live, mut done) = (BTreeSet::new(), BTreeSet::new());

@@ -11,6 +11,7 @@ use skep_model::proxy::ProxySettings;
 use skep_model::resource::Resource;
 use skep_model::route_set::RouteSet;
 use skep_model::settings::Settings;
+use skep_model::stack::chores::{OneOffRun, ServiceStop};
 use skep_model::stack::{Phase, Stack};
 use skep_model::verdict::SiteVerdict;
 use skep_model::volume::Volume;
@@ -81,6 +82,8 @@ impl Dirty {
             Object::Resource(..) if event.is_about::<AutomationRecord>() => self.services.extend(event.name().parse()),
             Object::Resource(..) if event.is_about::<WorkloadProgress>() => self.services.extend(event.name().parse()),
             Object::Resource(..) if event.is_about::<SiteVerdict>() => self.services.extend(event.name().parse()),
+            Object::Resource(..) if event.is_about::<OneOffRun>() => self.services.extend(event.name().parse()),
+            Object::Resource(..) if event.is_about::<ServiceStop>() => self.services.extend(event.name().parse()),
             Object::Resource(old, new) => {
                 self.resources = true;
                 // A migration may begin only in one phase of a deploy.

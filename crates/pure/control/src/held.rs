@@ -23,7 +23,7 @@ pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
         ));
     }
     let revision = returning_to(view, task.service_labels.get(STACK_LABEL)?)?;
-    let mut tasks = view.services_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));
+    let mut tasks = view.services_and_runs_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));
     let is_stopping = |other: &Task| {
         other.status.state >= TaskState::Assigned
             && other.may_be_running()

@@ -255,6 +255,9 @@ impl Draft<'_> {
     fn drop_work_under_way(&mut self) {
         let old = self.old;
         self.changes.extend(old.all::<BackupRun>().filter_map(|run| old.delete::<BackupRun>(run.name)));
+        // A one-off run may have done its work after the backup.
+        let runs = old.services().filter(|service| old.one_off_run(&service.id).is_some());
+        self.changes.extend(runs.map(|run| Change::RemoveService { service_id: run.id.clone() }));
         for stack in old.all::<Stack>().filter(|stack| stack.status.rollout.is_some()) {
             let mut status = stack.status.clone();
 

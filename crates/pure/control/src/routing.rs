@@ -16,6 +16,7 @@ use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, Routed
 use skep_model::resource::Resource;
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
+use skep_model::stack::chores::ServiceStop;
 use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
 use skep_model::verdict::SiteVerdict;
@@ -69,7 +70,9 @@ impl Routing {
     fn compute(view: &View, settings: Labels, is_after_takings: bool) -> Self {
         let mut routing =
             Self { settings, is_after_takings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
-        let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
+        // A one-off run has its service's variables, which may define routes.
+        let routed = view.services().filter(|service| selection::may_have_routes(&service.spec));
+        let candidates = Vec::from_iter(routed.filter(|service| view.one_off_run(&service.id).is_none()));
         let has_containers = view.nodes().any(|node| !node.description.containers.is_empty());
         if !candidates.is_empty() || !routing.settings.is_empty() || has_containers || route_sets::exist(view) {
             routing.select(view, &candidates);
@@ -98,6 +101,7 @@ impl Routing {
             || event.is_about::<Account>()
             || event.is_about::<Token>()
             || event.is_about::<CallRule>()
+            || event.is_about::<ServiceStop>()
             || route_sets::depend_on(event)
     }
 
@@ -205,6 +209,7 @@ impl Routing {
             labels,
             container: None,
             routes: None,
+            is_stopped: view.service_stop(&service.id).is_some(),
         };
         self.networks.extend(routed.network.iter().chain(routed.virtual_ips.keys()).cloned());
         self.services.insert(service.id.clone(), Arc::new(routed));

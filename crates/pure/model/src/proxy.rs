@@ -59,6 +59,9 @@ pub struct RoutedService {
     /// Set if this is an object of the Kubernetes API. It has no labels and no tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<Box<RouteSet>>,
+    /// A user has stopped it, so visitors get the maintenance page.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +114,9 @@ pub struct Endpoints {
     pub meters: BTreeMap<String, crate::load::Meter>,
     /// The tasks in `pools` that are canaries.
     pub canaries: BTreeSet<Ipv4Addr>,
+    /// Names of the services that a user has stopped.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "PodEndpoints::is_empty")]
     pub pods: PodEndpoints,
 }

@@ -7,6 +7,7 @@
 //! A user's write adds a [`Revision`] and makes it wanted. The leader writes its services in their order, and takes
 //! them back if one fails.
 
+pub mod chores;
 pub mod git;
 pub mod plan;
 mod revision;

@@ -28,6 +28,9 @@ pub struct Extras {
     /// The image's entrypoint is not used, though [`crate::task::ContainerSpec::command`] is empty.
     #[serde(skip_serializing_if = "is_default")]
     pub no_entrypoint: bool,
+    /// A client attaches before the start. So the task names its container early, and its input ends with the client's.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_attached: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub domainname: String,
     /// Ports as `80/tcp`, or ranges as `8000-8010/udp`.

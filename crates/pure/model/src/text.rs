@@ -26,6 +26,20 @@ pub fn plain(text: &str) -> String {
     out
 }
 
+/// Returns the name that was probably meant by a mistyped one.
+pub fn nearest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let allowed = (typed.len() / 3).clamp(1, 3);
+    let distances =
+        names.into_iter().map(|name| (strsim::osa_distance(&typed.to_lowercase(), &name.to_lowercase()), name));
+    distances.min().filter(|(distance, _)| *distance <= allowed).map(|(_, name)| name)
+}
+
+/// Returns the error for a name that is none of a stack's services, which have their names of the Compose file.
+pub fn no_such_service(stack: &str, typed: &str, names: &[&str]) -> String {
+    let advice = nearest(typed, names.iter().copied()).map(|near| format!(". Did you mean {near}?"));
+    format!("the stack {stack} has no service {typed}: it has {}{}", names.join(", "), advice.unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

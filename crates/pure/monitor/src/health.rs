@@ -137,6 +137,17 @@ pub(crate) fn is_held_by_user(service: &Service) -> bool {
     })
 }
 
+pub(crate) fn of_stopped(view: &View, service: &Service) -> Health {
+    let placed = view.tasks_of_service(&service.id).filter(|task| task.node_id.is_some());
+    match placed.filter(|task| !task.status.state.is_terminal()).map(|task| view.is_lost(task)).min() {
+        Some(false) => health("stopping", Tone::Busy, "A user has stopped it, and its tasks are ending."),
+        Some(true) => {
+            health("stopping", Tone::Warning, "A user has stopped it, but a task may still run on a node that is down.")
+        }
+        None => health("stopped", Tone::Idle, "A user has stopped it."),
+    }
+}
+
 /// `row` has everything but the state.
 pub(crate) fn of_service(
     view: &View,

@@ -42,7 +42,9 @@ pub(crate) fn word(variant: impl std::fmt::Debug) -> String {
 
 pub fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> {
     let deploys = BTreeMap::from_iter(view.all::<Stack>().map(|stack| (stack.name, Deploy::of(view, &stack, now))));
-    let rows = view.services().map(|service| {
+    // The end of a one-off run is its user's business, and no state of the stack.
+    let lasting = view.services().filter(|service| view.one_off_run(&service.id).is_none());
+    let rows = lasting.map(|service| {
         let deploy = deploys.get(stack_of(service));
         (&**service, service_row(view, service, deploy, now))
     });
@@ -120,6 +122,10 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         lacks_data,
         automation: skep_control::automation::describe(view, service),
     };
+    if view.is_stopped(&service.id) {
+        let health = health::of_stopped(view, service);
+        return ServiceRow { health, finding: None, failing: false, lacks_data: false, automation: Vec::new(), ..row };
+    }
     let of_tasks = health::of_service(view, service, &row, counts, deploy);
     let cause = row.finding.as_ref().map_or("", |finding| &finding.says);
     let of_visitors = visited.map(|(state, tone)| health::health(state, tone, cause));

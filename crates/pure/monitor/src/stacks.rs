@@ -111,6 +111,14 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
     }
 }
 
+/// A stack with a stopped service is not green, and has no fault either.
+fn of_stopped(view: &View, members: &[&Member<'_>]) -> Option<Health> {
+    let stopped = members.iter().filter(|(service, _)| view.is_stopped(&service.id));
+    let names = Vec::from_iter(stopped.map(|(service, _)| service.spec.short_name())).join(", ");
+    let state = if members.iter().any(|(_, row)| row.running > 0) { "partly stopped" } else { "stopped" };
+    (!names.is_empty()).then(|| health(state, Tone::Idle, format!("A user has stopped {names}.")))
+}
+
 /// A deploy that is under way decides, unless a site is down. Otherwise the worst of the last deploy, the branch and
 /// the services does.
 fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
@@ -139,6 +147,7 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         Some((_, row)) if row.health.summary.is_empty() || row.health.tone == Tone::Idle => row.health.clone(),
         Some((_, row)) => Health { summary: format!("{}: {}", row.name, row.health.summary), ..row.health.clone() },
     };
+    let of_services = of_stopped(view, members).filter(|_| of_services.tone <= Tone::Good).unwrap_or(of_services);
     // The last of equally bad states wins.
     [Some(of_services), branch, last_deploy].into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default()
 }

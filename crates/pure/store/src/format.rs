@@ -119,6 +119,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Details.unsaved_images", Needs::of_managers(Format::THIRD)),
         ("Extras.ApparmorProfile", Needs::of_all(Format::THIRD)),
         ("Extras.Builds", Needs::of_managers(Format::THIRD)),
+        ("Extras.IsAttached", Needs::of_all(Format::THIRD)),
         ("HostVolumes.compose_folders", Needs::of_managers(Format::THIRD)),
         ("HostVolumes.found", Needs::of_managers(Format::THIRD)),
         ("HostVolumes.replaced", Needs::of_managers(Format(3))),

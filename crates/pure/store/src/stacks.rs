@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use skep_model::STACK_LABEL;
-use skep_model::resource::ResourceKey;
+use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
 use skep_model::service::Service;
+use skep_model::stack::chores::{OneOffRun, ServiceStop};
 use skep_model::stack::{Origin, Outcome, Phase, Revision, Stack};
+use skep_model::{STACK_LABEL, ServiceId};
 
+use crate::change::Change;
 use crate::view::View;
 
 impl View {
@@ -49,6 +51,28 @@ impl View {
 
     /// Returns the services with the stack's label.
     pub fn services_of<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
+        self.services_and_runs_of(stack).filter(|service| self.one_off_run(&service.id).is_none())
+    }
+
+    /// Also returns the one-off runs. They have the stack's label, but no deploy or state of the stack concerns them.
+    pub fn services_and_runs_of<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
         self.services().filter(move |service| service.spec.labels.get(STACK_LABEL).is_some_and(|name| name == stack))
+    }
+
+    pub fn one_off_run(&self, service: &ServiceId) -> Option<Stored<'_, OneOffRun>> {
+        self.get(service.as_str())
+    }
+
+    pub fn service_stop(&self, service: &ServiceId) -> Option<&ServiceStop> {
+        self.get::<ServiceStop>(service.as_str()).map(|stored| stored.spec)
+    }
+
+    /// Whether a user wants the service to have no task.
+    pub fn is_stopped(&self, service: &ServiceId) -> bool {
+        matches!(self.service_stop(service), Some(ServiceStop::Stopping(_) | ServiceStop::Stopped))
+    }
+
+    pub fn put_stop(&self, service: &ServiceId, stop: ServiceStop) -> Change {
+        self.put(Resource::new(service.as_str(), stop).owned_by(Some(Owner::Service(service.clone()))))
     }
 }

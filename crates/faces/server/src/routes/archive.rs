@@ -21,9 +21,9 @@ const STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat")
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/containers/{id}/archive", Need::Admin, archive).forward(Forward::ToContainer),
-        head("/containers/{id}/archive", Need::Admin, stat).forward(Forward::ToContainer),
-        put("/containers/{id}/archive", Need::Admin, extract).forward(Forward::ToContainer).upload(),
+        get("/containers/{id}/archive", Need::Container, archive).forward(Forward::ToContainer),
+        head("/containers/{id}/archive", Need::Container, stat).forward(Forward::ToContainer),
+        put("/containers/{id}/archive", Need::Container, extract).forward(Forward::ToContainer).upload(),
         get("/containers/{id}/export", Need::Admin, export).forward(Forward::ToContainer),
         get("/containers/{id}/changes", Need::Admin, changes).forward(Forward::ToContainer),
     ]

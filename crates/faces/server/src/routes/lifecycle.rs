@@ -23,7 +23,7 @@ pub(crate) fn routes() -> Vec<Route> {
         post("/containers/{id}/restart", Need::Admin, restart),
         post("/containers/{id}/pause", Need::Admin, pause),
         post("/containers/{id}/unpause", Need::Admin, unpause),
-        post("/containers/{id}/resize", Need::Admin, resize).forward(Forward::ToContainer),
+        post("/containers/{id}/resize", Need::Container, resize).forward(Forward::ToContainer),
         post("/containers/{id}/wait", Need::Admin, wait).forward(Forward::ToContainer),
         get("/containers/{id}/top", Need::Read, top).forward(Forward::ToContainer).redact(without_arguments),
     ]

@@ -1,5 +1,6 @@
 //! Stacks: their descriptions, and the requests that deploy, roll back and remove them. Docker has no such routes.
 
+mod chores;
 mod deploy;
 mod git;
 pub(super) mod progress;
@@ -52,7 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 .returns::<RevisionFiles>(),
         ),
     ];
-    [own, deploy::routes(), progress::routes(), git::routes()].into_iter().flatten().collect()
+    [own, deploy::routes(), chores::routes(), progress::routes(), git::routes()].into_iter().flatten().collect()
 }
 
 fn no_stack(name: &str) -> ApiError {

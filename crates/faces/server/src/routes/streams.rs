@@ -24,7 +24,7 @@ use crate::stream::stdcopy::{self, Framing};
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/containers/{id}/logs", Need::Read, logs).forward(Forward::ToContainer),
-        post("/containers/{id}/attach", Need::Admin, attach).forward(Forward::ToContainer),
+        post("/containers/{id}/attach", Need::Container, attach).forward(Forward::ToContainer),
         get("/containers/{id}/stats", Need::Read, stats).forward(Forward::ToContainer),
     ]
 }
@@ -93,7 +93,8 @@ async fn attach(
     };
     let framing = Framing::of_tty(attached.tty);
     let attached = std::future::ready(attached);
-    Ok(Hijack::prepare(request).connect(attached, (framing, keys), version, &state, detached).await)
+    let hijack = Hijack::prepare(request).marking_ends(query.flag("skep-ends") && framing != Framing::Raw);
+    Ok(hijack.connect(attached, (framing, keys), version, &state, detached).await)
 }
 
 async fn stats(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Response> {

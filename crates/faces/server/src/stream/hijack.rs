@@ -35,18 +35,25 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Hijack {
     upgrade: Option<OnUpgrade>,
     body: Body,
+    marks_ends: bool,
 }
 
 impl Hijack {
     pub(crate) fn prepare(mut request: Request) -> Self {
         let asked = request.headers().contains_key(header::UPGRADE);
         let upgrade = if asked { Some(hyper::upgrade::on(&mut request)) } else { None };
-        Self { upgrade, body: request.into_body() }
+        Self { upgrade, body: request.into_body(), marks_ends: false }
     }
 
     /// For a request whose body was already read (exec start has one).
     pub(crate) fn without_body(upgrade: Option<OnUpgrade>) -> Self {
-        Self { upgrade, body: Body::empty() }
+        Self { upgrade, body: Body::empty(), marks_ends: false }
+    }
+
+    /// In Docker's protocol a lost connection looks like the end, so half of a dump would pass for the whole. With
+    /// `marks_ends`, each piece of the input has its length in front, and both directions end with an empty piece.
+    pub(crate) fn marking_ends(self, marks_ends: bool) -> Self {
+        Self { marks_ends, ..self }
     }
 
     /// Sends the response, and then connects the client with `process`. Without an upgrade header, the output is the
@@ -68,7 +75,7 @@ impl Hijack {
         let stop = state.stop().clone();
         state.work().spawn(async move {
             let client = match upgrade.await.map(Upgraded::downcast::<TokioIo<Connection>>) {
-                Ok(Ok(parts)) => Client::new(parts.io.into_inner(), parts.read_buf),
+                Ok(Ok(parts)) => Client::new(parts.io.into_inner(), parts.read_buf, self.marks_ends),
                 Ok(Err(_)) => return tracing::error!("a hijacked connection is not one of this server"),
                 Err(error) => {
                     return tracing::debug!(%error, "client disconnected before the connection was hijacked");
@@ -148,11 +155,12 @@ struct Client<T> {
     input: Bytes,
     /// The connection once more if it is a unix socket, to see what the client has read.
     socket: Option<OwnedFd>,
+    marks_ends: bool,
 }
 
 impl Client<Connection> {
-    fn new(connection: Connection, input: Bytes) -> Self {
-        Self { socket: connection.unix_socket(), io: connection, input }
+    fn new(connection: Connection, input: Bytes, marks_ends: bool) -> Self {
+        Self { socket: connection.unix_socket(), io: connection, input, marks_ends }
     }
 }
 
@@ -176,20 +184,43 @@ async fn pump<T>(
 where
     T: AsyncRead + AsyncWrite + Send,
 {
-    let Client { io, input, socket } = client;
+    let Client { io, input, socket, marks_ends } = client;
     let (reader, mut writer) = tokio::io::split(io);
     // The output is dropped only when the client has read it: the event `die` waits for that.
     let copy_output = async {
         copy_output(&mut output, &mut writer, framing).await;
+        if marks_ends && !stop.is_cancelled() {
+            let _ = writer.write_all(&super::stdcopy::frame(StdStream::Stdout, &[])).await;
+        }
         has_read(socket.as_ref(), READ_TIMEOUT).await;
+    };
+    let reader = std::io::Cursor::new(input).chain(reader);
+    let copy_input = async {
+        match stdin {
+            Some(stdin) if marks_ends => copy_pieces(reader, stdin).await.unwrap_or(InputEnd::Gone),
+            stdin => copy_input(reader, stdin, keys).await,
+        }
     };
     let end = tokio::select! {
         () = stop.cancelled() => InputEnd::Gone,
         () = copy_output => InputEnd::Gone,
-        end = copy_input(std::io::Cursor::new(input).chain(reader), stdin, keys) => end,
+        end = copy_input => end,
     };
     let _ = writer.shutdown().await;
     end == InputEnd::Detached
+}
+
+/// Copies an input with marked ends. If that breaks off, the process goes on waiting for the rest.
+async fn copy_pieces<R: AsyncRead + Unpin>(mut reader: R, mut stdin: StdinWriter) -> std::io::Result<InputEnd> {
+    stdin.keep_open_on_drop();
+    loop {
+        let mut piece = vec![0; reader.read_u16().await?.into()];
+        reader.read_exact(&mut piece).await?;
+        if piece.is_empty() || stdin.write_all(&piece).await.is_err() {
+            let _ = stdin.close().await;
+            return Ok(copy_input(reader, None, None).await);
+        }
+    }
 }
 
 /// Copies the client's input to the process. When the input ends, the process's input is closed, and the client is
@@ -258,7 +289,7 @@ mod tests {
     }
 
     fn client_of<T>(io: T) -> Client<T> {
-        Client { io, input: Bytes::new(), socket: None }
+        Client { io, input: Bytes::new(), socket: None, marks_ends: false }
     }
 
     async fn read_all(mut client: tokio::io::DuplexStream) -> Vec<u8> {

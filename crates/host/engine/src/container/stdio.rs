@@ -175,6 +175,7 @@ impl StdinSlot {
 
 /// The writing end of a process's stdin.
 pub struct StdinWriter {
+    ends_on_drop: bool,
     target: Target,
     /// Called when the input ends.
     on_close: Option<Box<dyn FnOnce() + Send>>,
@@ -193,11 +194,11 @@ impl std::fmt::Debug for StdinWriter {
 
 impl StdinWriter {
     pub(crate) fn of_container(slot: Arc<StdinSlot>, on_close: Option<Box<dyn FnOnce() + Send>>) -> Self {
-        Self { target: Target::Container(slot), on_close }
+        Self { target: Target::Container(slot), on_close, ends_on_drop: true }
     }
 
     pub(crate) fn own(pipe: Arc<AsyncPipe>) -> Self {
-        Self { target: Target::Own(pipe), on_close: None }
+        Self { target: Target::Own(pipe), on_close: None, ends_on_drop: true }
     }
 
     /// Writes all of it; waits while the process does not read.
@@ -210,9 +211,15 @@ impl StdinWriter {
         }
     }
 
+    /// From now on only [`Self::close`] ends a container's input.
+    pub fn keep_open_on_drop(&mut self) {
+        self.ends_on_drop = false;
+    }
+
     /// Ends the input: the process reads end of file (a tty gets nothing).
     #[boxed]
-    pub async fn close(self) -> Result<()> {
+    pub async fn close(mut self) -> Result<()> {
+        self.ends_on_drop = true;
         if let Target::Container(slot) = &self.target {
             // If the input ends before the container starts, it is closed after the start.
             let _ = slot.wait().await;
@@ -223,7 +230,7 @@ impl StdinWriter {
 
 impl Drop for StdinWriter {
     fn drop(&mut self) {
-        if let Some(on_close) = self.on_close.take() {
+        if let Some(on_close) = self.on_close.take().filter(|_| self.ends_on_drop) {
             on_close();
         }
     }

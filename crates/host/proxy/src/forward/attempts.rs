@@ -31,6 +31,16 @@ pub(super) fn no_server() -> Response {
     body::error(StatusCode::SERVICE_UNAVAILABLE, "no available server\n")
 }
 
+fn maintenance_page() -> Response {
+    let mut response = body::error(StatusCode::SERVICE_UNAVAILABLE, include_str!("maintenance.html"));
+    for (name, value) in
+        [("content-type", "text/html; charset=utf-8"), ("retry-after", "60"), ("cache-control", "no-store")]
+    {
+        response.headers_mut().insert(name, hyper::header::HeaderValue::from_static(value));
+    }
+    response
+}
+
 pub(crate) fn copy(request: &Request) -> Option<Request> {
     let mut copy = Request::new(request.body().try_clone()?);
     *copy.method_mut() = request.method().clone();
@@ -87,6 +97,9 @@ pub(super) async fn send(
             }
         };
         let Some(backend) = chosen else {
+            if balancer.is_in_maintenance() {
+                return maintenance_page();
+            }
             if !is_chosen && Box::pin(wait_for_backend(balancer, &mut failing_since)).await {
                 continue;
             }

@@ -34,6 +34,8 @@ struct Gap {
     since: Option<Instant>,
     /// True if the service has any task, even one that is starting or stopping.
     has_tasks: bool,
+    /// A user has stopped the service, and no task has served since.
+    is_maintenance: bool,
 }
 
 /// Step from one turn to the next: a prime near 2^32 divided by the golden ratio, which spreads turns evenly.
@@ -58,7 +60,7 @@ impl Balancer {
     pub(crate) fn update(&self, servers: &[Server], endpoints: &Endpoints, sockets: &Arc<dyn Sockets>) {
         let old = self.backends.load_full();
         let mut new = Vec::new();
-        let mut has_tasks = false;
+        let (mut has_tasks, mut is_stopped) = (false, false);
         for server in servers {
             let mut add = |server: &Server, task: Option<PoolMember>| {
                 let gate = task.and_then(|task| Gate::of(server, task.address, &endpoints.pods));
@@ -75,6 +77,7 @@ impl Balancer {
                 add(server, None);
                 continue;
             };
+            is_stopped |= endpoints.stopped.contains(pool);
             for task in endpoints.pools.get(pool).into_iter().flatten() {
                 has_tasks = true;
                 // The calling proxy may hear later than this one that a task stops.
@@ -92,7 +95,8 @@ impl Balancer {
         }
         let mut gap = locked(&self.gap);
         let last_left_at = if old.is_empty() { gap.since } else { Some(Instant::now()) };
-        *gap = Gap { since: last_left_at.filter(|_| new.is_empty()), has_tasks };
+        let is_maintenance = new.is_empty() && (is_stopped || gap.is_maintenance);
+        *gap = Gap { since: last_left_at.filter(|_| new.is_empty()), has_tasks, is_maintenance };
         for gone in old.iter().filter(|backend| !new.iter().any(|kept| Arc::ptr_eq(backend, kept))) {
             gone.pool.close();
         }
@@ -135,6 +139,10 @@ impl Balancer {
     /// Whether the service has no task, and a request would start one.
     pub(crate) fn is_asleep(&self) -> bool {
         self.backends.load().is_empty() && self.gauge.load().as_ref().is_some_and(|gauge| gauge.meter.may_sleep)
+    }
+
+    pub(crate) fn is_in_maintenance(&self) -> bool {
+        locked(&self.gap).is_maintenance
     }
 
     pub(crate) fn has_backend_up(&self) -> bool {

@@ -103,6 +103,11 @@ pub(crate) fn run_now(request: &Request<'_>, reference: &str) -> Result<Admitted
             format!("the service {name} has no schedule: give it the label skep.cron")
         }));
     }
+    if view.is_stopped(&service.id) {
+        return Err(Denied::BadRequest(format!(
+            "the service {name} is stopped: use `skep start` first, or `skep run`"
+        )));
+    }
     let number = view.timetable(&service.id).map_or(1, Timetable::next_number);
     let change = view.edit_automation(service, |record| record.timetable.get_or_insert_default().is_requested = true);
     let admitted = request.admit_as("service.run", name, vec![change]).creating(&number);

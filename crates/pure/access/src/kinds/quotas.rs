@@ -97,7 +97,7 @@ pub(crate) fn enforce(request: &Request<'_>, mut admitted: Admitted) -> Result<A
 }
 
 fn live<'a>(view: &'a View, stack: &'a str) -> Specs<'a> {
-    view.services_of(stack).map(|service| (service.spec.name.as_str(), &service.spec)).collect()
+    view.services_and_runs_of(stack).map(|service| (service.spec.name.as_str(), &service.spec)).collect()
 }
 
 pub(super) fn may_write(view: &View, spec: &ServiceSpec) -> Verdict {
@@ -118,7 +118,10 @@ fn may_write_all(view: &View, specs: &[&ServiceSpec]) -> Verdict {
 fn may_deploy(view: &View, revision: &Revision) -> Verdict {
     let stack = &revision.stack;
     let before = live(view, stack);
-    let after = Specs::from_iter(revision.content.services.iter().map(|(name, entry)| (name.as_str(), &entry.spec)));
+    let mut after =
+        Specs::from_iter(revision.content.services.iter().map(|(name, entry)| (name.as_str(), &entry.spec)));
+    let runs = view.services_and_runs_of(stack).filter(|service| view.one_off_run(&service.id).is_some());
+    after.extend(runs.map(|run| (run.spec.name.as_str(), &run.spec)));
     check(view, stack, &before, &after)?;
     // An interrupted deploy leaves old services beside new ones. So above its quota, no service of a stack may grow.
     let is_above = check(view, stack, &Specs::new(), &before).is_err();

@@ -239,7 +239,10 @@ pub(crate) fn consequences(
     sentences.extend(node.map(|node| format!("The restored data goes to {}.", hostname(view, node))));
     let users =
         view.tasks().filter(|task| task.is_live() && volumes.keys().any(|name| mounts_volume(view, task, name)));
-    let stopped = BTreeSet::from_iter(users.map(|task| task.slot_name()));
+    let (runs, users): (Vec<_>, Vec<_>) = users.partition(|task| view.one_off_run(&task.service_id).is_some());
+    sentences
+        .extend(runs.iter().map(|task| format!("The one-off run {} ends, and is not repeated.", task.service_name)));
+    let stopped = BTreeSet::from_iter(users.iter().map(|task| task.slot_name()));
     if !stopped.is_empty() {
         sentences.push(format!("When all data is fetched, these tasks stop and start again on it: {}.", list(stopped)));
     }

@@ -67,6 +67,9 @@ pub(crate) fn update(
     let service = request.view.find_service(reference)?;
     let present = &service.spec;
     request.authorize(|operator| operator.owns(&present.labels))?;
+    if request.view.one_off_run(&service.id).is_some() {
+        return Err(Denied::BadRequest(format!("{} is a one-off run, which can only be removed", present.name)));
+    }
     let mut spec = spec.clone();
     name_host_networks(request, &mut spec)?;
     automation::keep_mode(request.view, &mut spec, service);

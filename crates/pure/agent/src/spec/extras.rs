@@ -19,6 +19,7 @@ pub(super) fn apply(task: &Task, extras: &Extras, plan: &mut ContainerPlan) -> R
     if extras.patient_start {
         wait_for_first_success(task, config.healthcheck.get_or_insert_default());
     }
+    config.stdin_once = extras.is_attached;
     if extras.no_entrypoint && config.entrypoint.is_none() {
         // An empty list replaces the image's entrypoint, and leaves its command.
         config.entrypoint = Some(StringOrList(Vec::new()));
@@ -57,7 +58,7 @@ fn set_host_config(extras: &Extras, host: &mut HostConfig) {
         ipc_mode, uts_mode, userns_mode, cgroupns_mode, cgroup_parent, runtime, shm_size, tmpfs, storage_opt,
         memory_reservation, oom_kill_disable, cpu_shares, cpu_period, cpu_quota, cpuset_cpus, blkio_weight,
         blkio_device_weights, blkio_read_bps, blkio_write_bps, blkio_read_iops, blkio_write_iops, apparmor_profile,
-        builds: _,
+        builds: _, is_attached: _,
         patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
         expose: _, mac_address: _,
     } = extras.clone();

@@ -293,10 +293,14 @@ impl TaskMachine {
     fn start(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         self.phase = Phase::Starting;
         // A task with a health check stays in this state, and users look for its container.
-        self.task.status.container =
-            Some(ContainerStatus { container_id: self.container_id.clone(), ..ContainerStatus::default() });
+        self.name_container();
         self.report(TaskState::Starting, "starting", "", now, out);
         out.push(Effect::Start);
+    }
+
+    fn name_container(&mut self) {
+        self.task.status.container =
+            Some(ContainerStatus { container_id: self.container_id.clone(), ..ContainerStatus::default() });
     }
 
     fn stop(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
@@ -402,6 +406,9 @@ impl TaskMachine {
 
     fn ready(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         self.phase = Phase::Ready;
+        if self.task.spec.container.extras.as_ref().is_some_and(|extras| extras.is_attached) {
+            self.name_container();
+        }
         if !self.must_stop() {
             self.report(TaskState::Ready, "prepared", "", now, out);
         }

@@ -68,6 +68,9 @@ pub fn next(view: &View, service: &Service, is_awaited: &dyn Fn(u64) -> bool, no
         let without_start = |state, reason: &str| {
             Step::Write(add(view, service, name, Run { state, reason: reason.to_owned(), ..run.clone() }))
         };
+        if view.is_stopped(&service.id) {
+            return without_start(RunState::Skipped, "a user had stopped the service");
+        }
         if running.clone().any(|(other, _)| other == name) {
             return without_start(RunState::Skipped, "the last run had not ended");
         }

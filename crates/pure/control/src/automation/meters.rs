@@ -10,6 +10,7 @@ use skep_model::automation::scale::Scale;
 use skep_model::load::{CanaryShare, Meter};
 use skep_model::service::Service;
 use skep_model::settings::Settings;
+use skep_model::stack::chores::ServiceStop;
 use skep_store::{Event, Object, View};
 
 /// Every host gets all of them, because a request can arrive at any.
@@ -29,6 +30,7 @@ impl Meters {
         matches!(event.object, Object::Service(..))
             || event.is_about::<AutomationRecord>()
             || event.is_about::<Settings>()
+            || event.is_about::<ServiceStop>()
     }
 }
 
@@ -46,5 +48,6 @@ fn meter(view: &View, service: &Service) -> Option<Meter> {
         meter.canary = Some(CanaryShare { spec_version, percent, tasks: tasks.map(|task| task.id.clone()).collect() });
         meter.counts_requests = true;
     }
-    (meter != Meter::default()).then_some(meter)
+    // No request wakes a stopped service.
+    (meter != Meter::default() && !view.is_stopped(&service.id)).then_some(meter)
 }

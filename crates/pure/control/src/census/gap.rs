@@ -20,7 +20,8 @@ impl Gap {
     /// A DaemonSet has none: its status has these numbers, and one without nodes is usual.
     pub fn of(view: &View, service: &Service) -> Option<Self> {
         let spec = &service.spec;
-        if !matches!(spec.mode, Mode::Global | Mode::GlobalJob) || spec.workload.is_some() || view.is_scheduled(spec) {
+        let is_idle = view.is_scheduled(spec) || view.is_stopped(&service.id);
+        if !matches!(spec.mode, Mode::Global | Mode::GlobalJob) || spec.workload.is_some() || is_idle {
             return None;
         }
         let tasks = || view.tasks_of_service(&service.id);

@@ -26,6 +26,8 @@ impl ServiceContext<'_> {
             "Keep the service to hosts that have the mount's source with a constraint. If it holds no data yet, create \
              it on that host."
                 .to_owned()
+        } else if error.starts_with("invalid mount") {
+            format!("Correct the mount, which `docker service inspect --pretty {name}` shows.")
         } else if error.contains(START_FAILED) {
             format!("It never ran. Check its command, user and ports in `docker service inspect --pretty {name}`.")
         } else if topic == Topic::Image {

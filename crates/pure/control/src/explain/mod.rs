@@ -117,8 +117,16 @@ impl<'a> ServiceContext<'a> {
             None => self.update(&mut findings),
         }
         // The history of a schedule says how its runs have ended.
-        if self.view.timetable(&self.service.id).is_none() && self.service.spec.workload.is_none() {
+        let is_idle = self.view.timetable(&self.service.id).is_some() || self.view.is_stopped(&self.service.id);
+        if !is_idle && self.service.spec.workload.is_none() {
             self.ended(&mut findings);
+        }
+        if self.view.service_stop(&self.service.id).is_some()
+            && !complete
+            && !self.tasks.iter().any(|task| task.is_live())
+        {
+            let says = "It was stopped, and starts after the services that it depends on.";
+            findings.push(finding(Topic::Placement, says, "`skep ps` shows their state."));
         }
         self.without_address(&mut findings);
         self.without_data(&mut findings);
@@ -172,6 +180,9 @@ impl<'a> ServiceContext<'a> {
         };
         let is_whole = census.missing == 0 && busy <= wanted;
         match self.service.spec.mode {
+            _ if self.view.is_stopped(&self.service.id) => {
+                (format!("{name}: stopped by a user. `skep start` or a deploy starts it."), true)
+            }
             _ if self.view.timetable(&self.service.id).is_some() => {
                 (format!("{name}: scheduled, {} running{on}.", count(busy, "task")), true)
             }

@@ -41,6 +41,18 @@ impl ServiceReconciler<'_> {
         reap::history(self.plan, &job);
     }
 
+    /// Ends the run of a stopped service, and lets its due times pass.
+    pub(super) fn suspend_schedule(&mut self, service: &Service) {
+        let Some(timetable) = self.plan.view().timetable(&service.id).cloned() else { return };
+        if let Some(run) = timetable.running() {
+            self.end_run(service, run, RunState::Replaced, "a user stopped the service", None);
+        }
+        if timetable.next_due.is_some_and(|due| self.plan.has_come(due)) {
+            let now = self.plan.now();
+            self.edit_timetable(service, |timetable| cover(timetable, now));
+        }
+    }
+
     /// Removes the runs of a service that has lost its schedule.
     pub(super) fn forget_schedule(&mut self, service: &Service) {
         if self.plan.view().timetable(&service.id).is_some() {

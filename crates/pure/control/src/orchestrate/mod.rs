@@ -5,7 +5,7 @@
 //! old template are updated ([`update`]), old tasks are deleted ([`reap`]), some tasks wait for a node that is down
 //! ([`away`]), and some must not run twice ([`fence`]). Automation decides first: when a scheduled job runs ([`cron`]),
 //! and whether a new template must pass a trial ([`canary`]). Services of Kubernetes objects have rules of their own
-//! ([`workload`]).
+//! ([`workload`]). A user can stop a service ([`stop`]), and run a command in a copy of it ([`one_off`]).
 
 mod away;
 mod canary;
@@ -13,10 +13,12 @@ mod cron;
 mod fence;
 mod global;
 mod job;
+mod one_off;
 mod reap;
 mod replicated;
 mod restart;
 mod slot;
+mod stop;
 mod update;
 mod workload;
 
@@ -26,6 +28,7 @@ use skep_model::automation::cron::Cron;
 use skep_model::automation::scale::Scaling;
 use skep_model::pod::NAME_SUFFIX_LENGTH;
 use skep_model::service::{Mode, Service};
+use skep_model::stack::chores::{OneOffRun, ServiceStop};
 use skep_model::task::{Task, TaskState};
 use skep_model::{ServiceId, TaskId, Timestamp};
 use skep_store::{Change, LookupError, NewTask, SlotKey, View};
@@ -45,7 +48,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         // A follower may wait on a node that is down until the service that it follows has a new one.
         let relations = Relations::of(plan.view());
         let followers = dirty.services.iter().filter_map(|id| relations.get(id)).flat_map(|it| &it.followers);
-        successors.chain(dirty.services.iter().chain(followers).cloned()).collect()
+        successors.chain(dirty.services.iter().chain(followers).cloned()).chain(awaiting_others(plan.view())).collect()
     };
     let mut vacancies = None;
     for id in keys {
@@ -58,6 +61,13 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
             }
         });
     }
+}
+
+/// The services whose stop or start waits for other services, or for a deploy.
+fn awaiting_others(view: &View) -> impl Iterator<Item = ServiceId> {
+    let stops = view.all::<ServiceStop>().filter(|stop| *stop.spec != ServiceStop::Stopped).map(|stop| stop.name);
+    let runs = view.all::<OneOffRun>().filter(|run| !*run.status).map(|run| run.name);
+    stops.chain(runs).flat_map(str::parse)
 }
 
 /// The service that has the name of a removed one. Its tasks may wait for those of the removed service.
@@ -80,6 +90,12 @@ impl ServiceReconciler<'_> {
     fn reconcile(&mut self, service: &Service) {
         if let Some(workload) = &service.spec.workload {
             return self.workload(service, workload.rules);
+        }
+        if self.plan.view().one_off_run(&service.id).is_some() {
+            return self.one_off(service);
+        }
+        if self.keep_stopped(service) {
+            return;
         }
         // These come first, because a rollback changes the template that everything else depends on.
         self.judge_canary(service);

@@ -107,7 +107,7 @@ pub(crate) fn stop_other_releases(plan: &mut Plan) {
     }
     let view = plan.view().clone();
     for revision in view.all::<Stack>().filter_map(|stack| returning_to(&view, stack.name)) {
-        let tasks = view.services_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));
+        let tasks = view.services_and_runs_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));
         for task in tasks.filter(|task| {
             task.is_live() && task.status.state >= TaskState::Assigned && is_of_other(&view, revision, task)
         }) {

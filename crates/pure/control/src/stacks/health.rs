@@ -97,7 +97,7 @@ impl Health {
 
     pub(super) fn of(view: &View, service: &Service) -> Self {
         // A deploy neither starts a scheduled run nor waits for one.
-        if view.is_scheduled(&service.spec) {
+        if view.is_scheduled(&service.spec) || view.is_stopped(&service.id) {
             return Self::default();
         }
         // A deploy waits only for the nodes that get the new template.
@@ -172,7 +172,7 @@ impl Health {
 impl Watch {
     /// Returns the reason why the service has failed the deploy, if it has.
     pub(super) fn failure(self, view: &View, service: &Service, health: &Health, now: Timestamp) -> Option<Failure> {
-        if view.is_scheduled(&service.spec) {
+        if view.is_scheduled(&service.spec) || view.is_stopped(&service.id) {
             return None;
         }
         let slots = slots(view, service);

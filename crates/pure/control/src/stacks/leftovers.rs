@@ -46,7 +46,7 @@ fn forget(plan: &mut Plan, view: &View, stack: &str) {
 fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
     let is_own = |labels: &Labels| is_of(stack, labels);
     let planned = plan.len();
-    for service in view.services_of(stack) {
+    for service in view.services_and_runs_of(stack) {
         plan.push(Change::RemoveService { service_id: service.id.clone() });
     }
     let removed = view.services_with_tasks().filter(|id| view.service(id).is_none());

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_model::service::Service;
 use skep_model::stack::Phase;
+use skep_model::stack::chores::ServiceStop;
 use skep_model::task::Task;
 use skep_model::verdict::ProofState;
 use skep_model::{TaskId, Timestamp};
@@ -26,7 +27,18 @@ pub(crate) fn release_of(view: &View, service: &Service) -> Option<Timestamp> {
     };
     let wanted = view.revision(stack_of(service)?, rollout.revision)?.content.services.get(&service.spec.name)?;
     let is_written = rollout.phase == Phase::Applying && wanted.spec == service.spec;
-    if is_written && !is_going_back(view, service) { rollout.begun.get(&service.spec.name).copied() } else { None }
+    let is_tested = is_written && !is_going_back(view, service) && !may_lack_stopped_backend(view, service);
+    if is_tested { rollout.begun.get(&service.spec.name).copied() } else { None }
+}
+
+/// Whether the deploy leaves the service as it is, beside one that a user has stopped. A gateway's errors then say
+/// nothing about the release.
+fn may_lack_stopped_backend(view: &View, service: &Service) -> bool {
+    let Some(stack) = stack_of(service) else { return false };
+    let mut stopped = view.all::<ServiceStop>().filter_map(|stop| view.find_service(stop.name).ok());
+    let before = || view.last_good(stack)?.content.services.get(&service.spec.name);
+    stopped.any(|other| stack_of(other) == Some(stack) && view.is_stopped(&other.id))
+        && before().is_some_and(|entry| entry.spec == service.spec)
 }
 
 /// Returns the time at which the rollback of a site began, while that is under way.

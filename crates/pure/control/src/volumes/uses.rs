@@ -57,7 +57,8 @@ pub(super) struct Uses {
     by_service: BTreeMap<ServiceId, Range<usize>>,
     /// The group of each volume whose tasks follow its home.
     groups: BTreeMap<String, Arc<Members>>,
-    /// The mounts of jobs between their runs, by the volume's name. They hold no data in place, but their labels count.
+    /// The mounts of stopped services and of jobs between their runs, by the volume's name. They hold no data in place,
+    /// but their labels count.
     idle: BTreeMap<String, Vec<(Arc<Service>, HomedMount)>>,
     jobs: BTreeSet<ServiceId>,
 }
@@ -107,7 +108,7 @@ impl Uses {
                 let waiting_pod = waiting.map(|task| task.spec.clone());
                 uses.all.push(Use { service: service.clone(), slot, tasks, mounts, waiting_pod });
             }
-            if first == uses.all.len() {
+            if first == uses.all.len() || view.service_stop(&service.id).is_some() {
                 let of_slots = by_slot.into_keys().chain([0]).flat_map(|slot| mounts::of_slot(service, slot));
                 let mounts = claims::resolve(view, &service.spec.task, of_slots.collect());
                 for mount in mounts.into_iter().filter(|mount| !is_barred(view, mount)) {

@@ -22,6 +22,7 @@ use crate::quota::{Quota, QuotaStatus};
 use crate::route_set::RouteSet;
 use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
+use crate::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::{Revision, Stack, StackStatus};
 use crate::verdict::SiteVerdict;
@@ -128,6 +129,9 @@ kinds! {
     "silence": spec Silence, status (), format 3;
     "open-session": spec OpenSession, status (), format 3;
     "overlay-encryption": spec OverlayEncryption, status (), format 3;
+    "service-stop": spec ServiceStop, status (), format 3;
+    "one-off-run": spec OneOffRun, status bool, format 3;
+    "pulled-tags": spec PulledTags, status (), format 3;
 }
 
 impl crate::backup::TargetSlot {

@@ -145,6 +145,16 @@ impl Content {
         self.services.iter().find(|(name, entry)| changes_data(name, &entry.spec)).map(|(name, _)| name.as_str())
     }
 
+    /// Returns these services with all that they depend on, also through others.
+    pub fn with_dependencies(&self, mut names: BTreeSet<String>) -> BTreeSet<String> {
+        let mut pending = Vec::from_iter(names.iter().cloned());
+        while let Some(name) = pending.pop() {
+            let gates = self.services.get(&name).into_iter().flat_map(|entry| &entry.gates);
+            pending.extend(gates.map(|gate| gate.service.clone()).filter(|other| names.insert(other.clone())));
+        }
+        names
+    }
+
     /// Whether another service waits for this one to complete.
     pub fn is_migration(&self, name: &str) -> bool {
         let mut gates = self.services.values().flat_map(|service| &service.gates);

@@ -184,7 +184,7 @@ impl Clash<'_> {
         let Self { container, service, source, sign } = self;
         format!(
             "the service {service} writes to {}, and the container {container} would be a second writer ({sign}). Run \
-             commands in the service's task with `docker exec`, mount the data read-only, or stop the service first. \
+             commands with `skep run` or `docker exec`, mount the data read-only, or stop the service first. \
              If both can write safely, give the container the label {UNGUARDED_LABEL}={source}",
             described(source)
         )

@@ -96,7 +96,12 @@ fn failures(view: &View, old: &Task, new: &Task) -> Option<(u64, String)> {
     let has_failed = view
         .service(&new.service_id)
         .map_or(status.state.is_failure(), |service| has_crashed(&view.effective(service), new));
-    if old.status.state.is_terminal() || !has_failed {
+    let is_stopped_now = status.state == skep_model::task::TaskState::Shutdown && !old.status.state.is_terminal();
+    if is_stopped_now && view.one_off_run(&new.service_id).is_some() {
+        return Some((1, "was stopped before its end, and is not repeated".to_owned()));
+    }
+    let has_client = new.spec.container.extras.as_ref().is_some_and(|extras| extras.is_attached);
+    if old.status.state.is_terminal() || !has_failed || has_client {
         return None;
     }
     let cause = match status.container.as_ref().map(|container| container.exit_code) {

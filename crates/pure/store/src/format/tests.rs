@@ -49,6 +49,8 @@ const SKIPPABLE: &[&str] = &[
     "RoutedService.private_aliases",
     "RoutedService.stack",
     "RoutedService.virtual_ips",
+    // An older proxy answers 503 without the maintenance page.
+    "RoutedService.is_stopped",
 ];
 
 /// Fields of assignments that only hosts of a newer format are sent. Their types are recorded with that format.

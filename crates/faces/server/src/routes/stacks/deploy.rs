@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE, Engine};
 use serde_json::json;
-use skep_access::{Consent, StackRollback};
+use skep_access::{Consent, Deployment, StackRollback};
 use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
 use skep_deployer::{Purpose, Ready};
@@ -91,9 +91,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Documents the parameters that [`options`] and [`consent`] read.
+/// Documents the parameters that [`options`] and [`read_choices`] read.
 pub(super) fn with_options(manual: Manual) -> Manual {
     manual
+        .query("service", super::chores::SERVICE)
+        .query("no-deps", "With `1`, the services that the named ones depend on stay as they are.")
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
         .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
@@ -125,6 +127,13 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
         takes_back_writers: query.flag("rollback-writers"),
         registry_logins: logins.collect(),
     })
+}
+
+/// Reads the parameters that count for one request, and not for a followed branch.
+fn read_choices(query: &Params, deployment: &mut Deployment) {
+    deployment.consent = consent(query);
+    deployment.services = query.all("service").to_vec();
+    deployment.no_deps = query.flag("no-deps");
 }
 
 fn consent(query: &Params) -> Consent {
@@ -217,14 +226,14 @@ async fn deploy(
 }
 
 pub(super) async fn plan_of(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<StackPlan> {
-    ready.deployment.consent = consent(query);
+    read_choices(query, &mut ready.deployment);
     let plan = state.node().stack_plan(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
     Ok(StackPlan { warnings: [ready.warnings, plan.warnings].concat(), ..plan })
 }
 
 pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
     query.text("basis").clone_into(&mut ready.deployment.basis);
-    ready.deployment.consent = consent(query);
+    read_choices(query, &mut ready.deployment);
     if !ready.deployment.consent.replace_files.is_empty() {
         let plan = state.node().stack_plan(&door.caller(), ready.deployment.clone()).await;
         for volume in plan.map_err(|error| door.error(error))?.data.copies {

@@ -18,7 +18,7 @@ use super::present::{Present, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, data, members, order, specs, steps};
+use super::{chores, clashes, data, members, order, selection, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -92,6 +92,11 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         let is_unmarked = base.services.get(name).is_some_and(|old| !old.has_no_restart && old.spec == entry.spec);
         entry.has_no_restart &= request.view.format() >= Format::THIRD && !is_unmarked;
     }
+    let chosen = selection::limit(&present, deployment, &mut content)?;
+    if !deployment.services.is_empty() {
+        let mounts = || content.services.values().flat_map(|entry| entry.spec.task.mounts());
+        effects.imports.retain(|import| mounts().any(|mount| mount.source == import.volume));
+    }
     clashes::check(request, &present, &content)?;
     super::writers::check(request.view, &present, &content)?;
     let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
@@ -103,7 +108,10 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     check_external_volumes(request.view, wish)?;
     pins.require_all()?;
     data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
+    let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));
+    let left_out = Vec::from_iter(left_out.map(|(name, entry)| (name.clone(), entry.clone())));
     reruns::decide(&present, &mut content, Jobs::Run);
+    content.services.extend(left_out);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
     let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
@@ -116,6 +124,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         }
     }
     let draft = Draft {
+        starts: revisions::stopped_among(&present, |name| chosen.contains(name), &mut warnings),
         origin: deployment.origin.clone(),
         author: &deployment.author,
         content,
@@ -123,7 +132,12 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         takes_back_writers: deployment.takes_back_writers,
         data_step: revisions::backup_unless(request.view, deployment.consent.no_backup),
     };
-    steps.push(revisions::propose(request, &present, &base, draft)?);
+    let mut last = revisions::propose(request, &present, &base, draft)?;
+    last.admitted
+        .batch
+        .changes
+        .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !chosen.contains(name))));
+    steps.push(last);
     Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))
 }
 

@@ -20,7 +20,7 @@ fn stack_in(labels: &Labels) -> Option<&str> {
 
 /// Returns the stacks that the change's service is in, before and after it.
 fn stacks_of_service<'a>(view: &'a View, change: &'a Change) -> impl Iterator<Item = &'a str> {
-    let stored = |id| view.service(id).map(|service| &service.spec);
+    let stored = |id| view.service(id).filter(|_| view.one_off_run(id).is_none()).map(|service| &service.spec);
     let specs: [Option<&ServiceSpec>; 2] = match change {
         Change::CreateService(service) => [None, Some(&service.spec)],
         Change::SetServiceSpec { service_id, spec } => [stored(service_id), Some(spec)],

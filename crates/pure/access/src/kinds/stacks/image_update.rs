@@ -51,6 +51,13 @@ pub(crate) fn install(request: &Request<'_>, service_id: &ServiceId) -> Result<A
     });
     let candidate = watch.and_then(|watch| watch.candidate.as_ref());
     let image = &candidate.ok_or_else(|| conflict("the service has changed meanwhile".to_owned()))?.image;
+    // Nothing would show whether the new image works.
+    let good = service.spec.labels.get(STACK_LABEL).and_then(|stack| view.last_good(stack));
+    let own = BTreeSet::from([service.spec.name.clone()]);
+    let needed = good.map_or(own.clone(), |good| good.content.with_dependencies(own));
+    if let Some(name) = needed.iter().find(|name| view.service_named(name).is_some_and(|it| view.is_stopped(&it.id))) {
+        return Err(conflict(format!("the service {name} is stopped")));
+    }
     let mut admitted = match service.spec.labels.get(STACK_LABEL).and_then(|name| view.get::<Stack>(name)) {
         Some(stack) => revise(request, stack.name, service, image)?,
         None => update(request, service, image)?,
@@ -128,6 +135,7 @@ fn revise(request: &Request<'_>, stack: &str, service: &Service, image: &str) ->
     let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
     let origin = Origin::ImageUpdate { image: image.to_owned() };
     let draft = Draft {
+        starts: Vec::new(),
         origin,
         author: AUTHOR,
         content,

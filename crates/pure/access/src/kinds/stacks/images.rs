@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::extras::volumes;
 use skep_model::reference::{Reference, is_digest};
 use skep_model::secret::SecretBytes;
+use skep_model::stack::chores::PulledTags;
 
 use skep_model::node::normal_architecture;
 use skep_model::stack::StackService;
@@ -45,6 +46,26 @@ fn unasked_nodes(view: &View) -> String {
     let down = view.nodes().filter(|node| view.is_down(&node.id)).take(MAX_NAMED);
     let names = Vec::from_iter(down.map(|node| node.description.hostname.as_str())).join(", ");
     if names.is_empty() { names } else { format!(". A node that is down may have it: {names}") }
+}
+
+pub(super) fn not_found(view: &View, query: &ImageQuery, missing: &MissingImage) -> Denied {
+    match missing {
+        MissingImage::Unavailable(reason) => Denied::Internal(format!(
+            "cannot look up the image {} now: {reason}. Nothing was changed; try again later",
+            query.image.familiar()
+        )),
+        MissingImage::WithoutRegistry(reason) => Denied::MissingImage(format!(
+            "cannot find the image {} on the nodes, and cannot ask its registry: {reason}. Check its name, and \
+             that this manager reaches the registry{}",
+            query.image.familiar(),
+            unasked_nodes(view)
+        )),
+        MissingImage::NotFound(reason) => Denied::MissingImage(format!(
+            "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth{}",
+            query.image.familiar(),
+            unasked_nodes(view)
+        )),
+    }
 }
 
 impl<'a> Pins<'a> {
@@ -221,7 +242,10 @@ impl<'a> Pins<'a> {
     }
 
     fn may_have_moved(&self, wish: &ServiceWish, image: &Reference) -> bool {
-        image.digest.is_none() && (self.deployment.pull || wish.pull != Pull::IfChanged)
+        let pulled = self.view.get::<PulledTags>(&self.deployment.wish.name);
+        let service = wish.member_of.as_ref().unwrap_or(&wish.spec.name);
+        let is_pulled = pulled.is_some_and(|pulled| pulled.spec.services.contains(service));
+        image.digest.is_none() && (self.deployment.pull || is_pulled || wish.pull != Pull::IfChanged)
     }
 
     /// Returns the pinned name and the paths of the image's `VOLUME`s, or `None` while the facts lack them.
@@ -236,21 +260,7 @@ impl<'a> Pins<'a> {
                 *known = known.take().or_else(|| credentials.cloned());
                 Ok(None)
             }
-            Some(Err(MissingImage::Unavailable(reason))) => Err(Denied::Internal(format!(
-                "cannot look up the image {} now: {reason}. Nothing was changed; try again later",
-                query.image.familiar()
-            ))),
-            Some(Err(MissingImage::WithoutRegistry(reason))) => Err(Denied::MissingImage(format!(
-                "cannot find the image {} on the nodes, and cannot ask its registry: {reason}. Check its name, and \
-                 that this manager reaches the registry{}",
-                query.image.familiar(),
-                unasked_nodes(self.view)
-            ))),
-            Some(Err(MissingImage::NotFound(reason))) => Err(Denied::MissingImage(format!(
-                "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth{}",
-                query.image.familiar(),
-                unasked_nodes(self.view)
-            ))),
+            Some(Err(missing)) => Err(not_found(self.view, &query, missing)),
             Some(Ok(found)) => {
                 let digest = query.image.digest.clone().or_else(|| found.digest.clone());
                 let tag = query.image.tag_or_latest().map(str::to_owned);

@@ -6,6 +6,7 @@
 //!
 //! Read first: [`deploy`].
 
+pub(crate) mod chores;
 mod clashes;
 mod data;
 pub(crate) mod deploy;
@@ -13,6 +14,7 @@ pub(crate) mod edits;
 pub(crate) mod image_update;
 mod images;
 mod members;
+pub(crate) mod one_off;
 mod order;
 pub(crate) mod present;
 pub(crate) mod removal;
@@ -20,6 +22,7 @@ mod reruns;
 mod revisions;
 pub(crate) mod rollback;
 pub(crate) mod rotation;
+mod selection;
 mod specs;
 mod steps;
 mod uploads;

@@ -2,6 +2,8 @@
 
 use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::service::Service;
+use skep_model::stack::chores::ServiceStop;
 use skep_model::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_store::{Batch, Change, ObjectKey, View};
 
@@ -23,11 +25,26 @@ pub(super) struct Draft<'a> {
     pub(super) source: &'a Source,
     pub(super) takes_back_writers: bool,
     pub(super) data_step: DataStep,
+    /// Stopped services that start when the deploy reaches them.
+    pub(super) starts: Vec<&'a Service>,
 }
 
 /// A swarm of an older format takes no backup before a deploy anyway.
 pub(super) fn backup_unless(view: &View, is_skipped: bool) -> DataStep {
     if is_skipped && view.has_full_backups() { DataStep::Skip } else { DataStep::BackUp }
+}
+
+/// Returns the stopped ones among these services, and tells the user of them.
+pub(super) fn stopped_among<'a>(
+    present: &Present<'a>,
+    is_chosen: impl Fn(&str) -> bool,
+    warnings: &mut Vec<String>,
+) -> Vec<&'a Service> {
+    let chosen = present.live.values().copied().filter(|service| is_chosen(&service.spec.name));
+    let stopped = Vec::from_iter(chosen.filter(|service| present.view.is_stopped(&service.id)));
+    let names = Vec::from_iter(stopped.iter().map(|service| service.spec.short_name())).join(", ");
+    warnings.extend((!stopped.is_empty()).then(|| format!("these stopped services start: {names}")));
+    stopped
 }
 
 /// `base` is [`Present::base`].
@@ -39,11 +56,12 @@ pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Conte
         Some(coming) => coming.data_step != draft.data_step && draft.data_step != DataStep::BackUp,
         None => matches!(draft.data_step, DataStep::Restore(_)),
     };
-    if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !changes_data) {
+    if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !changes_data && draft.starts.is_empty())
+    {
         admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: false });
         return Ok(admitted.into());
     }
-    let Draft { origin, author, content, source, takes_back_writers, data_step } = draft;
+    let Draft { origin, author, content, source, takes_back_writers, data_step, starts } = draft;
     let action = if matches!(origin, Origin::Rollback { .. }) { "stack.rollback" } else { "stack.deploy" };
     let specs = content.services.values().map(|entry| &entry.spec);
     let mut used = Vec::from_iter(specs.flat_map(labelled_objects));
@@ -72,6 +90,7 @@ pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Conte
     let stack = Stack { wanted: number, is_edited: false, is_removed: false };
     admitted.batch.changes.push(view.put(Resource::with_status(name, stack, status)));
     admitted.batch.changes.extend(revisions);
+    admitted.batch.changes.extend(starts.iter().map(|service| view.put_stop(&service.id, ServiceStop::Deploying)));
     admitted.audit.push(AuditLine { action: action.to_owned(), id: number.to_string(), name: name.to_owned() });
     admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: true });
     Ok(admitted.into())

@@ -25,7 +25,23 @@ use crate::request::Request;
 pub fn rollback_target(view: &View, stack: &str) -> Option<u64> {
     let stored = view.get::<Stack>(stack)?;
     let good = view.good_revisions(stack).into_iter().map(|revision| revision.number);
-    good.rev().find(|number| stored.spec.is_edited || *number != stored.spec.wanted)
+    let is_changed = stored.spec.is_edited
+        && !view.revision(stack, stored.spec.wanted).is_some_and(|wanted| is_only_restarted(view, wanted));
+    good.rev().find(|number| is_changed || *number != stored.spec.wanted)
+}
+
+/// Whether the stack is as in this revision, except for restarts. People try one before they roll a release back.
+fn is_only_restarted(view: &View, revision: &Revision) -> bool {
+    let wanted = &revision.content.services;
+    let live = || view.services_of(&revision.stack).map(|service| &service.spec);
+    let is_same = |spec: &ServiceSpec| {
+        wanted.get(&spec.name).is_some_and(|entry| {
+            let mut spec = spec.clone();
+            spec.task.force_update = entry.spec.task.force_update;
+            spec == entry.spec
+        })
+    };
+    live().count() == wanted.len() && live().all(is_same) && live().any(|spec| *spec != wanted[&spec.name].spec)
 }
 
 pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<Admitted> {
@@ -87,6 +103,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         effects.changes.extend(sentences);
     }
     let draft = Draft {
+        starts: revisions::stopped_among(&present, |name| content.services.contains_key(name), &mut warnings),
         data_step,
         origin: Origin::Rollback { to: target.number },
         author: &wish.author,

@@ -1,0 +1,65 @@
+//! Stops, starts and restarts a stack's services, looks for their newer images, and runs one-off commands.
+
+use std::time::Duration;
+
+use axum::Json;
+use skep_access::{Chore, ChoreWish, Intent};
+use skep_api::stack::ChoreReply;
+use skep_model::stack::chores::RunRequest;
+
+use crate::door::Door;
+use crate::error::Result;
+use crate::extract::{OwnJson, Params, Path};
+use crate::route::{Need, Route, doc, post};
+
+const GRACE: &str = "Seconds after which a task is killed, up to a day; by default its `stop_grace_period`.";
+pub(super) const SERVICE: &str = "A service's name in the Compose file; by default all. It may be repeated.";
+
+pub(super) fn routes() -> Vec<Route> {
+    let manual = |text| doc(text).query("service", SERVICE).returns::<ChoreReply>();
+    let handler = |chore| move |door, Path(stack), query| perform(door, chore, stack, query);
+    vec![
+        post("/skep/stacks/{name}/stop", Need::Stack, handler(Chore::Stop))
+            .manual(manual("Stops services, each after those that depend on it.").query("t", GRACE)),
+        post("/skep/stacks/{name}/start", Need::Stack, handler(Chore::Start))
+            .manual(manual("Starts stopped services, each after those that it depends on.")),
+        post("/skep/stacks/{name}/restart", Need::Stack, handler(Chore::Restart)).manual(
+            manual("Replaces the tasks of services, and starts stopped ones.")
+                .query("t", GRACE)
+                .query("no-deps", "With `1`, `restart: true` in `depends_on` has no effect."),
+        ),
+        post("/skep/stacks/{name}/pull", Need::Stack, handler(Chore::Pull))
+            .manual(manual("Looks for newer images of services, which their next deploy takes.")),
+        post("/skep/stacks/{name}/run", Need::Stack, run).manual(
+            doc("Creates a one-off run. Attach to its task's container, start it by `lease`, and remove its service.")
+                .takes::<RunRequest>()
+                .returns::<ChoreReply>(),
+        ),
+        post("/skep/stacks/{name}/lease", Need::Stack, renew).unaudited().manual(
+            doc("Keeps a one-off run for another minute.")
+                .query("run", "The name of its service.")
+                .query("start", "With `1`, its command begins."),
+        ),
+    ]
+}
+
+async fn write(door: Door, intent: Intent) -> Result<Json<ChoreReply>> {
+    let reply = door.write(intent).await?;
+    Ok(Json(ChoreReply { services: reply.services, warnings: reply.warnings }))
+}
+
+async fn perform(door: Door, chore: Chore, stack: String, query: Params) -> Result<Json<ChoreReply>> {
+    let (services, no_deps) = (query.all("service").to_vec(), query.flag("no-deps"));
+    let grace = query.number("t")?.map(Duration::from_secs);
+    write(door, Intent::Chore(ChoreWish { chore, stack, services, no_deps, grace })).await
+}
+
+async fn run(door: Door, Path(stack): Path<String>, OwnJson(wish): OwnJson<RunRequest>) -> Result<Json<ChoreReply>> {
+    write(door, Intent::RunOnce { stack, wish: Box::new(wish) }).await
+}
+
+async fn renew(door: Door, query: Params) -> Result<()> {
+    door.write(Intent::RenewRun { reference: query.text("run").to_owned(), starts: query.flag("start") })
+        .await
+        .map(drop)
+}

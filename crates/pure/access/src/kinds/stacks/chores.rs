@@ -1,0 +1,270 @@
+//! Stops, starts and restarts a stack's services, and looks for their newer images (ADR 0050).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use skep_model::automation::cron::is_one_off;
+use skep_model::reference::Reference;
+use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::service::Service;
+use skep_model::stack::chores::{PulledTags, ServiceStop};
+use skep_model::stack::{Condition, Content, Gate, Stack};
+use skep_model::task_end::has_ended_well;
+use skep_store::{Change, ObjectKey, View};
+
+use super::edits;
+use super::images::not_found;
+use super::present::{Present, conflict};
+use super::selection::full_names;
+use super::steps::guard;
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::facts::{Errand, ImageQuery};
+use crate::intent::{Chore, ChoreWish};
+use crate::kinds::second_writer::check_order;
+use crate::request::Request;
+
+const MAX_GRACE: Duration = Duration::from_hours(24);
+
+/// The reply has the services that the chore concerns.
+pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted> {
+    let present = open(request, &wish.stack)?;
+    if wish.chore == Chore::Stop
+        && let Some(removals) = named_runs(request.view, wish)
+    {
+        return Ok(request.admit(removals));
+    }
+    // Interrupting it would leave half of a release, or end a migration.
+    let is_busy = present.stored.as_ref().is_some_and(|stored| stored.spec.is_busy(stored.status));
+    if is_busy && matches!(wish.chore, Chore::Stop | Chore::Restart) {
+        let stack = present.name;
+        return Err(conflict(format!(
+            "a deploy of {stack} is under way: wait for its end, or run `skep stack rollback`"
+        )));
+    }
+    let content = present.found();
+    let mut names = full_names(&wish.stack, &content, &wish.services)?;
+    match wish.chore {
+        Chore::Start => names = content.with_dependencies(names),
+        Chore::Restart if !wish.no_deps => add_followers(&content, &mut names),
+        Chore::Restart | Chore::Stop | Chore::Pull => {}
+    }
+    let mut services = Vec::from_iter(names.iter().filter_map(|name| present.live.get(name.as_str()).copied()));
+    let mut warnings = Vec::new();
+    for job in services.extract_if(.., |service| wish.chore != Chore::Pull && runs_once(request.view, service)) {
+        let name = job.spec.short_name();
+        if wish.services.iter().any(|typed| typed == name) {
+            warnings.push(format!("{name} runs only once, so it is left as it is: `skep run {name}` repeats it"));
+        }
+    }
+    let (action, changes) = match wish.chore {
+        Chore::Stop => {
+            warnings.extend(left_running(&present, &content, &names));
+            ("stack.stop", stop(&present, &content, &services))
+        }
+        Chore::Start => ("stack.start", start(request.view, &content, &services)),
+        Chore::Restart => ("stack.restart", restart(&present, &content, &services)?),
+        Chore::Pull => {
+            services = with_newer_images(request, &content, services)?;
+            ("stack.pull", remember_pull(&present, &services)?)
+        }
+    };
+    let mut admitted = request.admit_as(action, &wish.stack, changes);
+    admitted.batch.changes.extend(grace_periods(request.view, wish, &services)?);
+    guard(request.view, &mut admitted.batch, services.iter().map(|service| ObjectKey::Service(service.id.clone())));
+    admitted.reply.services = services.iter().map(|service| service.spec.name.clone()).collect();
+    edits::note(request.view, admitted.warning(warnings))
+}
+
+pub(super) fn open<'a>(request: &Request<'a>, stack: &'a str) -> Result<Present<'a>> {
+    let present = Present::open(request, stack, "")?;
+    if present.live.is_empty() {
+        return Err(Denied::no_stack(stack));
+    }
+    if present.live.values().any(|service| service.spec.workload.is_some()) {
+        return Err(Denied::BadRequest(format!("{stack} is a Kubernetes namespace: use kubectl")));
+    }
+    Ok(present)
+}
+
+fn grace_periods(view: &View, wish: &ChoreWish, services: &[&Service]) -> Result<Vec<Change>> {
+    let Some(grace) = wish.grace else { return Ok(Vec::new()) };
+    if grace > MAX_GRACE || !matches!(wish.chore, Chore::Stop | Chore::Restart) {
+        return Err(Denied::BadRequest("only a stop or a restart has a timeout, of at most a day".to_owned()));
+    }
+    let tasks =
+        services.iter().flat_map(|service| view.tasks_of_service(&service.id)).filter(|task| task.may_be_running());
+    Ok(tasks.map(|task| Change::SetTaskGrace { task_id: task.id.clone(), grace }).collect())
+}
+
+/// Returns their removals, if the wish names only one-off runs.
+fn named_runs(view: &View, wish: &ChoreWish) -> Option<Vec<Change>> {
+    let removal = |typed: &String| {
+        let mut runs = view.services_and_runs_of(&wish.stack).filter(|run| view.one_off_run(&run.id).is_some());
+        let run = runs.find(|run| run.spec.name == *typed || run.spec.short_name() == typed)?;
+        Some(Change::RemoveService { service_id: run.id.clone() })
+    };
+    BTreeSet::from_iter(&wish.services)
+        .into_iter()
+        .map(removal)
+        .collect::<Option<Vec<_>>>()
+        .filter(|all| !all.is_empty())
+}
+
+/// Whether it is a job, or a service that has done its work. New tasks would repeat that work.
+fn runs_once(view: &View, service: &Service) -> bool {
+    let tasks = || view.tasks_of_service(&service.id).filter(|task| service.is_current(task));
+    let is_done = tasks().any(|task| has_ended_well(service, task)) && !tasks().any(|task| task.is_live());
+    let is_idle = view.is_scheduled(&service.spec) || view.service_stop(&service.id).is_some();
+    !is_idle && (is_one_off(&service.spec) || is_done)
+}
+
+/// Adds the services that have `restart: true` in their `depends_on`.
+fn add_followers(content: &Content, names: &mut BTreeSet<String>) {
+    let follows = |gate: &Gate, names: &BTreeSet<String>| gate.restarts && names.contains(&gate.service);
+    while let Some((name, _)) = content
+        .services
+        .iter()
+        .find(|(name, entry)| !names.contains(*name) && entry.gates.iter().any(|gate| follows(gate, names)))
+    {
+        names.insert(name.clone());
+    }
+}
+
+/// Names what goes on running, and may need the services that stop.
+fn left_running(present: &Present<'_>, content: &Content, stopped: &BTreeSet<String>) -> Vec<String> {
+    let view = present.view;
+    let running =
+        view.services_and_runs_of(present.name).filter(|it| view.tasks_of_service(&it.id).any(|task| task.is_live()));
+    let sentence = |service: &std::sync::Arc<Service>| {
+        let name = service.spec.short_name();
+        if view.one_off_run(&service.id).is_some() {
+            return Some(format!("the one-off run {name} goes on: `skep stop {name}` ends it"));
+        }
+        let needs_them = lasting_gates(content, &service.spec.name).iter().any(|gate| stopped.contains(&gate.service));
+        (needs_them && !stopped.contains(&service.spec.name)).then(|| {
+            format!("{name} depends on what stops, and goes on. Stop it too for a maintenance page and no alert")
+        })
+    };
+    running.filter_map(sentence).collect()
+}
+
+fn stop(present: &Present<'_>, content: &Content, services: &[&Service]) -> Vec<Change> {
+    let view = present.view;
+    let mut dependants = BTreeMap::<String, BTreeSet<String>>::new();
+    for name in services.iter().map(|service| &service.spec.name) {
+        for gate in lasting_gates(content, name) {
+            dependants.entry(gate.service).or_default().insert(name.clone());
+        }
+    }
+    let mut changes = Vec::new();
+    for service in services.iter().filter(|service| !view.is_stopped(&service.id)) {
+        let awaited = dependants.remove(&service.spec.name).filter(|_| view.service_stop(&service.id).is_none());
+        changes.push(view.put_stop(&service.id, awaited.map_or(ServiceStop::Stopped, ServiceStop::Stopping)));
+    }
+    if let Some(stored) = present.stored.as_ref().filter(|_| !changes.is_empty()) {
+        // This guards the batch against a deploy that begins meanwhile.
+        changes.push(view.put(stored.with_status(stored.status.clone())));
+    }
+    changes
+}
+
+/// Returns a service's gates. Those of a migration take the place of the gate to it, because it does not run.
+pub(super) fn lasting_gates(content: &Content, name: &str) -> Vec<Gate> {
+    let (mut gates, mut seen, mut pending) = (Vec::new(), BTreeSet::new(), vec![name]);
+    while let Some(name) = pending.pop() {
+        for gate in content.services.get(name).into_iter().flat_map(|entry| &entry.gates) {
+            let is_job = content.services.get(&gate.service).is_some_and(|other| other.spec.mode.is_job());
+            if gate.condition != Condition::Completed && !is_job {
+                gates.push(gate.clone());
+            } else if seen.insert(&gate.service) {
+                pending.push(&gate.service);
+            }
+        }
+    }
+    gates
+}
+
+pub(super) fn start(view: &View, content: &Content, services: &[&Service]) -> Vec<Change> {
+    let change = |service: &&Service| match view.service_stop(&service.id)? {
+        ServiceStop::Stopping(_) => view.delete::<ServiceStop>(service.id.as_str()),
+        ServiceStop::Stopped => {
+            Some(view.put_stop(&service.id, ServiceStop::Starting(lasting_gates(content, &service.spec.name))))
+        }
+        ServiceStop::Starting(_) | ServiceStop::Deploying => None,
+    };
+    services.iter().filter_map(change).collect()
+}
+
+/// The tasks are replaced as in an update, so a service with several keeps serving.
+fn restart(present: &Present<'_>, content: &Content, services: &[&Service]) -> Result<Vec<Change>> {
+    let view = present.view;
+    let running = services.iter().filter(|it| view.service_stop(&it.id).is_none() && !view.is_scheduled(&it.spec));
+    let updates = running.map(|service| {
+        let mut spec = Box::new(service.spec.clone());
+        spec.task.force_update = spec.task.force_update.wrapping_add(1);
+        check_order(Some(&service.spec), &spec)?;
+        Ok(Change::SetServiceSpec { service_id: service.id.clone(), spec })
+    });
+    updates.chain(start(view, content, services).into_iter().map(Ok)).collect()
+}
+
+/// Starts the stopped services that a user's batch updates. The docker CLI would wait for their tasks for ever.
+pub(crate) fn start_updated(view: &View, mut admitted: Admitted) -> Admitted {
+    let starts = Vec::from_iter(admitted.batch.changes.iter().filter_map(|change| match change {
+        Change::SetServiceSpec { service_id, .. } | Change::RollbackService { service_id, .. } => {
+            view.delete::<ServiceStop>(service_id.as_str())
+        }
+        _ => None,
+    }));
+    let warning = (!starts.is_empty()).then(|| "the service was stopped, and starts with this update".to_owned());
+    admitted.batch.changes.extend(starts);
+    admitted.warning(warning)
+}
+
+fn with_newer_images<'a>(
+    request: &Request<'_>,
+    content: &Content,
+    services: Vec<&'a Service>,
+) -> Result<Vec<&'a Service>> {
+    let (mut newer, mut lacking) = (Vec::new(), BTreeMap::new());
+    for service in services {
+        let task = &service.spec.task;
+        let members = task.pod.iter().flat_map(|pod| &pod.members);
+        let of_members = members.filter_map(|member| Some((member.declared_image.as_ref()?, &member.container)));
+        let mut is_newer = false;
+        for (declared, container) in
+            of_members.chain([(&content.services[&service.spec.name].declared_image, &task.container)])
+        {
+            // A built image is declared with its id.
+            let Some(image) = declared.parse::<Reference>().ok().filter(|image| image.digest.is_none()) else {
+                continue;
+            };
+            let query = ImageQuery { image, is_on_nodes: false };
+            match request.facts.images.get(&query) {
+                None => _ = lacking.insert(query, container.pull_auth.clone()),
+                Some(Err(missing)) => return Err(not_found(request.view, &query, missing)),
+                Some(Ok(found)) => is_newer |= found.digest.as_ref().is_some_and(|new| !container.image.ends_with(new)),
+            }
+        }
+        newer.extend(is_newer.then_some(service));
+    }
+    if lacking.is_empty() { Ok(newer) } else { Err(Denied::Lacks(Errand::LookUpImages(lacking))) }
+}
+
+fn remember_pull(present: &Present<'_>, services: &[&Service]) -> Result<Vec<Change>> {
+    if present.stored.is_none() {
+        return Err(Denied::BadRequest(format!("`skep deploy` has never deployed {}: add --pull to it", present.name)));
+    }
+    let names = services.iter().map(|service| service.spec.name.clone());
+    Ok(Vec::from_iter(edit_pulled(present, |pulled| pulled.extend(names))))
+}
+
+/// Returns `None` if the edit changes nothing.
+pub(super) fn edit_pulled(present: &Present<'_>, edit: impl FnOnce(&mut BTreeSet<String>)) -> Option<Change> {
+    let before = present.view.get::<PulledTags>(present.name).map(|stored| stored.spec.clone()).unwrap_or_default();
+    let mut after = before.clone();
+    edit(&mut after.services);
+    let owner = Owner::Resource(ResourceKey::of::<Stack>(present.name));
+    (after != before).then(|| present.view.put(Resource::new(present.name, after).owned_by(Some(owner))))
+}

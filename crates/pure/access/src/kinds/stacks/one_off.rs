@@ -1,0 +1,212 @@
+//! Makes a one-off run: a copy of a service with another command, where the service's data is (ADR 0050).
+//!
+//! It has the service's privileges without a further check, because whoever may run it may also enter the service's
+//! tasks.
+
+use std::cmp::Reverse;
+
+use skep_model::container::HealthConfig;
+use skep_model::node::Availability;
+use skep_model::resource::{Owner, Resource};
+use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::stack::chores::{OneOffRun, RunRequest};
+use skep_model::storage::{FAILOVER_DELAY_LABEL, holds_data, host_path, is_within};
+use skep_model::task::{ContainerSpec, LogDriver, Mount, MountKind, Placement, RestartCondition, RestartPolicy, Task};
+use skep_model::template::{SlotContext, expand};
+use skep_model::validate::STOP_AFTER_LABEL;
+use skep_model::volume::mounts::{self, FOLDERS_LABEL, SCOPE_LABEL};
+use skep_model::volume::{database, twins};
+use skep_model::{STACK_LABEL, ServiceId};
+use skep_store::{Change, ObjectKey, View};
+
+use super::chores;
+use super::selection::full_names;
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::kinds::volume_facts::home;
+use crate::privilege::asks_for_plain_volume;
+use crate::request::Request;
+
+/// Limit of a stack's runs at one time.
+const MAX_RUNS: usize = 50;
+/// Beside its stack, a run keeps the rules for its data. A writer without `stop-after` would prevent a failover.
+const KEPT_LABELS: [&str; 5] = [STACK_LABEL, SCOPE_LABEL, FOLDERS_LABEL, STOP_AFTER_LABEL, FAILOVER_DELAY_LABEL];
+
+/// The reply has the id and the name of the run's service.
+pub(crate) fn create(request: &Request<'_>, stack: &str, wish: &RunRequest) -> Result<Admitted> {
+    let (view, present) = (request.view, chores::open(request, stack)?);
+    if view.services_and_runs_of(stack).count() - present.live.len() >= MAX_RUNS {
+        return Err(Denied::BadRequest(format!("{stack} has {MAX_RUNS} one-off runs already: see `skep ps`")));
+    }
+    let content = present.found();
+    let named = full_names(stack, &content, std::slice::from_ref(&wish.service))?;
+    let source = named.first().map(|name| present.live[name.as_str()]).ok_or_else(|| Denied::no_stack(stack))?;
+    let neighbour = neighbour(view, source);
+    let slot = neighbour.and_then(|task| task.slot).unwrap_or(u64::from(!source.spec.mode.is_job()));
+    let id = ServiceId::from_bits(request.facts.id);
+
+    let member = source.spec.task.member(&wish.service).filter(|_| source.spec.short_name() != wish.service);
+    let mut spec = member.map_or_else(|| source.spec.clone(), |member| source.spec.with_only(member));
+    set_command(&mut spec.task.container, wish)?;
+    check_second_server(view, source, &spec)?;
+    let mut spec = without_identity(spec, format!("{:.50}-run-{:.6}", source.spec.name, id.as_str()));
+    place(view, source, neighbour, slot, &mut spec)?;
+    if !wish.detach {
+        // The output may be a dump, and every role reads logs.
+        spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), options: Default::default() });
+    }
+    skep_model::validate::service(&spec)?;
+
+    let needed = &content.with_dependencies(named.clone()) - &named;
+    let needed = needed.iter().filter(|_| !wish.no_deps).filter_map(|name| present.live.get(name.as_str()).copied());
+    let stopped = Vec::from_iter(needed.filter(|service| view.is_stopped(&service.id)));
+    let mut gates = chores::lasting_gates(&content, &source.spec.name);
+    let has_stop = |name: &str| present.live.get(name).is_some_and(|other| view.service_stop(&other.id).is_some());
+    gates.retain(|gate| !wish.no_deps && has_stop(&gate.service));
+    let run = OneOffRun { slot, gates, may_start: wish.detach, is_detached: wish.detach, renewals: 0 };
+
+    let name = spec.name.clone();
+    let mut changes = chores::start(view, &content, &stopped);
+    changes.push(Change::CreateService(Box::new(Service::new(id.clone(), spec))));
+    changes.push(view.put(Resource::new(id.as_str(), run).owned_by(Some(Owner::Service(id.clone())))));
+    let mut admitted = request.admit_as("service.run", &source.spec.name, changes).creating(&id);
+    admitted.reply.services.push(name);
+    let warnings = stopped.iter().map(|service| format!("{} was stopped, and starts", service.spec.short_name()));
+    Ok(request.owning([ObjectKey::Service(source.id.clone())], admitted.warning(warnings)))
+}
+
+/// Extends the run's lease, and with `starts` lets its command begin.
+pub(crate) fn renew(request: &Request<'_>, reference: &str, starts: bool) -> Result<Admitted> {
+    let service = request.view.find_service(reference)?;
+    request.authorize(|operator| operator.owns(&service.spec.labels))?;
+    let no_run = || Denied::BadRequest(format!("the service {} is no one-off run", service.spec.name));
+    let stored = request.view.one_off_run(&service.id).ok_or_else(no_run)?;
+    let run = OneOffRun {
+        may_start: stored.spec.may_start || starts,
+        renewals: stored.spec.renewals.wrapping_add(1),
+        ..stored.spec.clone()
+    };
+    let resource =
+        Resource::with_status(stored.name, run, *stored.status).owned_by(Some(Owner::Service(service.id.clone())));
+    Ok(Admitted { audit: Vec::new(), ..request.admit(vec![request.view.put(resource)]) })
+}
+
+/// Returns the service's first task, or else its last. That node has the image, and the data that has no home.
+fn neighbour<'a>(view: &'a View, source: &Service) -> Option<&'a Task> {
+    let placed = view.tasks_of_service(&source.id).filter(|task| task.has_run());
+    placed.min_by_key(|task| (!task.is_live(), task.slot, Reverse(task.meta.created_at))).map(|task| &**task)
+}
+
+fn set_command(container: &mut ContainerSpec, wish: &RunRequest) -> Result<()> {
+    let extras = container.extras.get_or_insert_default();
+    extras.is_attached = !wish.detach;
+    if wish.entrypoint.is_some() {
+        let unclosed = || Denied::BadRequest("the entrypoint has a quote that is not closed".to_owned());
+        container.command = wish.entrypoint_words().ok_or_else(unclosed)?;
+        extras.no_entrypoint = container.command.is_empty();
+    }
+    if wish.entrypoint.is_some() || !wish.command.is_empty() {
+        container.args.clone_from(&wish.command);
+    }
+    for variable in &wish.env {
+        container.env.retain(|old| old.split('=').next() != variable.split('=').next());
+        // A service's variables are templates, and a user's text is none.
+        container.env.push(variable.replace("{{", r#"{{"{{"}}"#));
+    }
+    for (own, given) in [(&mut container.user, &wish.user), (&mut container.dir, &wish.working_dir)] {
+        if !given.is_empty() {
+            own.clone_from(given);
+        }
+    }
+    (container.tty, container.open_stdin) = (wish.tty, wish.stdin);
+    Ok(())
+}
+
+/// `skep run db`, without a command, would start the server a second time on the same files.
+fn check_second_server(view: &View, source: &Service, run: &ServiceSpec) -> Result<()> {
+    let is_only_writer = source.spec.mode == (Mode::Replicated { replicas: 1 }) && !view.is_scheduled(&source.spec);
+    // A stopped service can be started at any time.
+    let runs =
+        view.service_stop(&source.id).is_some() || view.tasks_of_service(&source.id).any(|task| task.may_be_running());
+    let is_exclusive = (is_only_writer && runs) || database::is_server(&run.task.container);
+    let Some(mount) = twins::common_data(&run.task, &source.spec.task).next().filter(|_| is_exclusive) else {
+        return Ok(());
+    };
+    let name = source.spec.short_name();
+    Err(Denied::BadRequest(format!(
+        "this would be a second server on the data of {name} in {}: name another command, as in `skep run {name} sh`",
+        mount.target
+    )))
+}
+
+/// Leaves out what makes the service's tasks known and kept: ports, aliases, labels, checks, restarts and sidecars.
+fn without_identity(ServiceSpec { mut labels, mut task, mut networks, .. }: ServiceSpec, name: String) -> ServiceSpec {
+    labels.retain(|key, _| KEPT_LABELS.contains(&key.as_str()));
+    for attachment in task.networks.iter_mut().chain(&mut networks) {
+        (attachment.aliases, attachment.address) = Default::default();
+    }
+    task.pod = None;
+    task.restart = Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
+    task.resources.iter_mut().for_each(|resources| resources.reservations = Default::default());
+    let container = &mut task.container;
+    container.labels.retain(|key, _| key == STACK_LABEL);
+    container.healthcheck = Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
+    let extras = container.extras.get_or_insert_default();
+    (extras.container_name, extras.mac_address, extras.patient_start, extras.resolves_own_names) = Default::default();
+    let mode = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    ServiceSpec { name, labels, mode, task, networks, ..ServiceSpec::default() }
+}
+
+/// Gives the run the volumes of one slot. It follows their homes, or else goes to the node of that slot's task.
+fn place(view: &View, source: &Service, neighbour: Option<&Task>, slot: u64, spec: &mut ServiceSpec) -> Result<()> {
+    let context = SlotContext {
+        service_id: &source.id,
+        service_name: &source.spec.name,
+        service_labels: &source.spec.labels,
+        slot,
+    };
+    for mount in spec.task.container.mounts.iter_mut().filter(|mount| mount.source.contains(".Service.")) {
+        let unknown = |_| {
+            Denied::BadRequest(format!(
+                "the volume at {} is not the same in another task: use `skep exec`",
+                mount.target
+            ))
+        };
+        mount.source = expand(&mount.source, &context).map_err(unknown)?;
+    }
+    let mut homed = mounts::of_slot(source, slot);
+    homed.retain(|own| !own.is_common || home(view, &own.name).is_some());
+    let is_per_node = |mount: &Mount| {
+        let is_in = |folder: &str| host_path(mount).is_some_and(|path| is_within(path, folder));
+        let has_home = homed.iter().any(|own| own.target == mount.target || own.folder.as_deref().is_some_and(is_in));
+        let is_local = host_path(mount).is_some() || asks_for_plain_volume(mount);
+        holds_data(mount) && is_local && !mount.source.is_empty() && !has_home
+    };
+    let (mut reads_node, mut writes_node) = (false, false);
+    for mount in spec.task.container.mounts.iter_mut().filter(|mount| is_per_node(mount)) {
+        reads_node = true;
+        writes_node |= !mount.read_only;
+        if mount.kind == MountKind::Volume {
+            // It must not get a home for the run's sake.
+            mount.volume.get_or_insert_default().labels.insert(SCOPE_LABEL.to_owned(), "node".to_owned());
+        }
+    }
+    let node = neighbour.and_then(|task| view.node(task.node_id.as_ref()?));
+    let is_usable = node.is_some_and(|node| node.spec.availability == Availability::Active && !view.is_down(&node.id));
+    // A constraint would keep a home from moving, so it is added only where none decides.
+    let is_pinned = writes_node || (homed.is_empty() && (reads_node || is_usable));
+    match node.filter(|_| is_pinned) {
+        Some(node) => {
+            spec.task.placement =
+                Some(Placement { constraints: vec![format!("node.id=={}", node.id)], ..Placement::default() })
+        }
+        None if writes_node && homed.is_empty() && view.nodes().nth(1).is_some() => {
+            let name = source.spec.short_name();
+            return Err(Denied::BadRequest(format!(
+                "each node has its own data of {name}, and no task shows which is meant: start {name} first"
+            )));
+        }
+        None => {}
+    }
+    Ok(())
+}
