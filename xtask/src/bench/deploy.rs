@@ -85,6 +85,19 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
             out.entry(format!("deploy_{large}_to_{small}_{name}_ratio")).or_default().push(ratio);
         }
     }
+
+    // The service runs on a worker, so the command passes two hosts.
+    let lab = Lab::up(skep, "run", None, 1, 1)?;
+    lab.run_on(0, "docker node update --availability pause node1")?;
+    measure_run(&lab, skep, DEPLOY, tar, out)
+}
+
+/// Times a one-off command, from the start of the client to its end.
+fn measure_run(lab: &Lab, program: &Path, deploy: &str, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
+    give_image(lab, tar)?;
+    let project = Project::new(lab, program, 1)?;
+    project.time(deploy, 1, 0)?;
+    out.entry("run_s".to_owned()).or_default().push(project.median_time("run --rm s0 /bin/busybox true", 1, 0)?);
     Ok(())
 }
 
@@ -107,7 +120,7 @@ pub(super) fn measure_compose(
         put("all_changed_s", project.time(UP, 2, 0)?);
         put("remove_s", project.time("down", 2, 0)?);
     }
-    Ok(())
+    measure_run(&Lab::up(skep, "run-peer", Some(daemon), 1, 0)?, &compose, UP, tar, out)
 }
 
 pub(super) fn compose_program(options: &Options) -> anyhow::Result<PathBuf> {

@@ -37,6 +37,17 @@ impl Api {
         daemon.client().map(Self)
     }
 
+    /// Returns a client whose requests share one connection, with the folder of [`Self::share_ssh_connection`].
+    pub(crate) async fn signed_in(daemon: &Daemon) -> anyhow::Result<(Self, Option<tempfile::TempDir>)> {
+        let mut api = Self::of(daemon)?;
+        let connection = api.share_ssh_connection()?;
+        if connection.is_some() {
+            // Requests that begin together would each sign in, and ssh would complain of the shared socket.
+            api.call("GET", "/_ping", Vec::new()).await?;
+        }
+        Ok((api, connection))
+    }
+
     /// Makes all requests over SSH share one connection, so that the user signs in once. Keep the returned folder,
     /// which has the connection's socket.
     pub(crate) fn share_ssh_connection(&mut self) -> io::Result<Option<tempfile::TempDir>> {

@@ -12,6 +12,7 @@ use crate::api::{Api, decode, escaped};
 use crate::complete;
 use crate::context::Daemon;
 use crate::disk::Disk;
+use crate::format::List;
 use crate::output::Line;
 use crate::stack::{WaitFlags, Watcher, warn};
 
@@ -20,6 +21,9 @@ const MAX_BYTES: u64 = 4 << 20;
 
 #[derive(Subcommand)]
 pub enum BlobCommand {
+    /// List them, with the services that use them
+    #[command(visible_alias = "list")]
+    Ls(List),
     /// Set a new value, and replace the tasks that use the old one
     ///
     /// The name is created if it does not exist. Each stack that uses it gets a revision, so a failure or a rollback
@@ -42,7 +46,12 @@ pub enum BlobCommand {
 
 /// `kind` is `secret` or `config`.
 pub(crate) async fn run(daemon: &Daemon, kind: &str, command: BlobCommand) -> anyhow::Result<ExitCode> {
-    let BlobCommand::Set { name, file, wait } = command;
+    let (name, file, wait) = match command {
+        BlobCommand::Ls(list) => {
+            return crate::listing::blobs(&Api::of(daemon)?, kind, &list).await.and(Ok(ExitCode::SUCCESS));
+        }
+        BlobCommand::Set { name, file, wait } => (name, file, wait),
+    };
     let value = Disk::default().read(&file, MAX_BYTES).with_context(|| format!("cannot read {file}"))?;
     let mut api = Api::of(daemon)?;
     let _connection = api.share_ssh_connection()?;

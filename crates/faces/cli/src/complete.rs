@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::Context;
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use serde::de::DeserializeOwned;
 use skep_api::backup::SnapshotList;
 use skep_api::node::Node;
-use skep_model::overview::{BlobRow, Overview, RevisionRow, StackDetail, StackRow, VolumeRow, each};
+use skep_compose::Options;
+use skep_model::overview::{BlobRow, RevisionRow, StackDetail, StackRow, VolumeRow, each};
 use skep_model::text::plain;
 use skep_model::timeline::TimelineEntry;
 
 use crate::api::{Api, block_on, escaped, snapshots_path};
 use crate::context::Daemon;
+use crate::disk::{self, Disk};
 
 /// The command line that is being completed.
 struct Line(String);
@@ -60,13 +61,18 @@ pub(crate) fn deployed_stacks() -> ArgValueCandidates {
     names("/skep/stacks", |stack: StackRow| stack.name)
 }
 
-/// Path of the stack that the line names.
+/// Path of the stack that the line names, or else of the folder's.
 async fn stack_on_line(api: &Api) -> anyhow::Result<String> {
     let stacks: Vec<StackRow> = api.get("/skep/stacks").await?;
     let line = Line::current();
     let mut words = line.0.split_whitespace().skip_while(|word| *word != "stack").skip(2);
     let name = words.find(|word| stacks.iter().any(|stack| stack.name == *word));
-    Ok(format!("/skep/stacks/{}", escaped(name.context("no stack is named")?)))
+    let options = Options {
+        name: name.map(str::to_owned).or(line.flag(&["-p", "--project-name"])),
+        ..Options::in_folder(&disk::working_directory()?)
+    };
+    let name = options.name.clone().map_or_else(|| skep_compose::project_name(&Disk::default(), &options), Ok)?;
+    Ok(format!("/skep/stacks/{}", escaped(&name)))
 }
 
 pub(crate) fn revisions() -> ArgValueCandidates {
@@ -91,7 +97,7 @@ pub(crate) fn services_of_stack() -> ArgValueCandidates {
 pub(crate) fn profiles() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let file = Line::current().flag(&["-f", "--file"]).filter(|file| file != "-");
-        let profiles = crate::disk::profiles(file).unwrap_or_default();
+        let profiles = disk::profiles(file).unwrap_or_default();
         profiles.iter().map(|profile| plain(profile).into()).collect()
     })
 }
@@ -135,8 +141,7 @@ pub(crate) fn snapshots() -> ArgValueCandidates {
 pub(crate) fn tasks() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         ask(async |api| {
-            let line = api.lines("/skep/watch?focus=").await?.next_line().await?.unwrap_or_default();
-            let overview: Overview = serde_json::from_str(line.trim_start_matches("data:"))?;
+            let overview = crate::listing::overview(&api).await?;
             let tasks = each(&overview.tasks).map(|(_, task)| task);
             let names =
                 tasks.flat_map(|task| task.containers.iter().map(|container| &container.name).chain([&task.name]));

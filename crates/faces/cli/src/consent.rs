@@ -18,6 +18,11 @@ pub(crate) fn explain(sentences: &[String]) {
     sentences.iter().for_each(|sentence| eprintln!("{}", plain(sentence)));
 }
 
+/// Whether somebody would see a question, and could answer it.
+pub(crate) fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Fails unless the user answers yes.
 pub(crate) fn ask() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --force");

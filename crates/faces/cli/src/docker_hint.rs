@@ -3,10 +3,9 @@
 use std::ffi::OsString;
 
 /// Commands of the docker CLI that skep lacks.
-const COMMANDS: &str = "attach build builder buildx commit compose container cp create diff events exec export \
-                        history image images import info inspect kill load logs pause plugin port ps \
-                        pull push rename restart rm rmi run save search start stats stop system tag unpause update \
-                        version wait";
+const COMMANDS: &str = "attach build builder buildx commit container create diff events export history image images \
+                        import info inspect kill load pause plugin port push rename rm rmi save search stats system \
+                        tag unpause update wait";
 
 /// Groups that both programs have, with docker's commands in each.
 const GROUPS: [(&str, &str); 8] = [
@@ -28,14 +27,23 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
     if first == "logout" {
         return Some("`skep context rm NAME` signs out of a swarm, and `docker logout` of a registry".to_owned());
     }
+    match (first, word(2)) {
+        ("compose", _) => {
+            return Some("skep has Compose's verbs itself, such as `skep up`, `skep ps` and `skep run`".to_owned());
+        }
+        ("stack", Some(verb @ ("stop" | "start" | "restart" | "run" | "exec" | "pull" | "down"))) => {
+            return Some(format!("run `skep {verb}` in the project's folder, or `skep {verb} -p STACK`"));
+        }
+        ("scale", _) => return Some("set `deploy.replicas` and deploy, or run `docker service scale`".to_owned()),
+        ("version", _) => return Some("run `skep --version`, or for the daemon `docker version`".to_owned()),
+        ("ls" | "rollback" | "plan", _) => return Some(format!("run `skep stack {first}`")),
+        _ => {}
+    }
     let command = match GROUPS.iter().find(|(group, _)| *group == first) {
         Some((_, known)) => format!("{first} {}", word(2).filter(|second| is_among(second, known))?),
         None => is_among(first, COMMANDS).then(|| first.to_owned())?,
     };
-    let own = if first == "logs" { ", or `skep stack logs`" } else { "" };
-    Some(format!(
-        "`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`{own}"
-    ))
+    Some(format!("`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`"))
 }
 
 #[cfg(test)]
@@ -45,8 +53,8 @@ mod tests {
     #[test]
     fn dockers_commands_are_pointed_to_and_misspellings_are_not() {
         let hint = |line: &str| hint(&Vec::from_iter(line.split(' ').map(OsString::from)));
-        assert!(hint("skep ps -a").unwrap().ends_with("run `docker ps`"));
-        assert!(hint("skep service ls").unwrap().ends_with("run `docker service ls`"));
+        assert!(hint("skep images -a").unwrap().ends_with("run `docker images`"));
+        assert!(hint("skep service rm").unwrap().ends_with("run `docker service rm`"));
         assert_eq!((hint("skep deplyo"), hint("skep service explian"), hint("skep service")), (None, None, None));
     }
 }

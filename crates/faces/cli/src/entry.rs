@@ -15,17 +15,20 @@ const COMPLETE: &str = "SKEP_COMPLETE";
 /// Parses the command line, runs it, and prints its error.
 pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow::Result<ExitCode>) -> ExitCode {
     clap_complete::CompleteEnv::with_factory(T::command).var(COMPLETE).complete();
-    // The flag that chooses the daemon may come before the command, as with docker.
-    let first = arguments.get(1).and_then(|it| it.to_str()).unwrap_or_default();
-    let command = if first.contains('=') { 2 } else { 3 };
-    if matches!(first.split('=').next(), Some("-H" | "--host" | "-c" | "--context")) && command < arguments.len() {
-        arguments[1..=command].rotate_right(1);
-    }
-    let cli = match T::try_parse_from(&arguments).map_err(|error| with_docker_hint(error, &arguments)) {
+    put_command_first(&mut arguments);
+    let is_first_page = match &arguments[1.min(arguments.len())..] {
+        [] => true,
+        [word] => ["help", "--help", "-h"].iter().any(|help| word == help),
+        _ => false,
+    };
+    let program = if is_first_page { crate::help::grouped(T::command()) } else { T::command() };
+    let parsed = program.try_get_matches_from(&arguments).and_then(|mut matches| T::from_arg_matches_mut(&mut matches));
+    let cli = match parsed.map_err(|error| with_docker_hint(error, &arguments)) {
         Ok(cli) => cli,
         // clap exits with 2, by which `skep stack plan` reports changes.
         Err(error)
-            if error.use_stderr() && arguments.get(1).is_some_and(|word| word == "deploy" || word == "stack") =>
+            if error.use_stderr()
+                && arguments.get(1).is_some_and(|word| word == "deploy" || word == "up" || word == "stack") =>
         {
             let _ = error.print();
             return ExitCode::FAILURE;
@@ -39,6 +42,31 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
         }
         ExitCode::FAILURE
     })
+}
+
+/// The flags that choose the daemon or the project may come before the command, as with `docker compose`.
+fn put_command_first(arguments: &mut [OsString]) {
+    const FLAGS: &str = "-H --host -c --context -p --project-name -f --file --env-file --project-directory --profile";
+    let mut position = 1;
+    while let Some(word) = arguments.get(position).and_then(|word| word.to_str()).map(str::to_owned) {
+        let flag = word.split('=').next().unwrap_or_default();
+        if !FLAGS.split(' ').any(|known| known == flag) {
+            // The flags of a project belong to the command of `skep stack`.
+            let words = if word == "stack"
+                && arguments.get(position + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"))
+            {
+                2
+            } else {
+                1
+            };
+            return arguments[1..position + words].rotate_right(words);
+        }
+        // After `logs` it would mean --follow.
+        if flag == "-f" {
+            arguments[position] = word.replacen("-f", "--file", 1).into();
+        }
+        position += if word.contains('=') { 1 } else { 2 };
+    }
 }
 
 /// Replaces the error about an unknown subcommand if the docker CLI has that command.
@@ -69,7 +97,13 @@ pub fn print_completion(shell: Shell) -> anyhow::Result<ExitCode> {
 fn advice(error: &anyhow::Error) -> Option<String> {
     let is_laptop =
         |host: &str| host == crate::context::DEFAULT_HOST || host.starts_with("npipe:") || host.contains("/.docker/");
+    let is_denied = |cause: &(dyn std::error::Error + 'static)| {
+        cause.downcast_ref::<std::io::Error>().is_some_and(|cause| cause.kind() == std::io::ErrorKind::PermissionDenied)
+    };
     match error.downcast_ref()? {
+        skep_client::Error::Connect { host, .. } if host.starts_with("unix:") && error.chain().any(is_denied) => Some(
+            "The socket is for root and the group docker: use sudo, or join that group and sign in again.".to_owned(),
+        ),
         skep_client::Error::Connect { host, .. } | skep_client::Error::UnknownRequest(host) if is_laptop(host) => {
             Some("For a swarm on other machines, run `skep setup USER@HOST` or `skep login URL` first.".to_owned())
         }

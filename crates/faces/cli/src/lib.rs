@@ -8,6 +8,7 @@
 mod accounts;
 mod alerts;
 mod api;
+mod attach;
 mod automation;
 mod backup;
 mod backup_target;
@@ -21,8 +22,10 @@ mod docker_hint;
 pub mod entry;
 mod exposure;
 mod format;
+mod help;
 mod known_swarms;
 mod kubeconfig;
+mod listing;
 mod log_stream;
 mod login;
 mod logins;
@@ -83,14 +86,17 @@ pub enum Command {
     Context(login::ContextCommand),
     /// Deploy a Compose project on the swarm, whole or not at all
     #[command(long_about = stack::DEPLOY_ABOUT, after_help = stack::DEPLOY_EXAMPLES)]
+    #[command(alias = "up")]
     Deploy(Box<stack::Deploy>),
+    #[command(flatten)]
+    Verb(Box<stack::Verb>),
     /// Plan, list, inspect, roll back and remove stacks
     ///
     /// A stack is a deployed Compose project. Each deploy that changes it makes a revision.
     Stack(Box<Group<stack::StackCommand>>),
-    /// Commands for secrets that `docker secret` lacks
+    /// List secrets, and set their values
     Secret(Group<blob::BlobCommand>),
-    /// Commands for configs that `docker config` lacks
+    /// List configs, and set their values
     Config(Group<blob::BlobCommand>),
     /// Watch and steer the swarm in the terminal; press ? for the keys
     Top(Daemon),
@@ -120,11 +126,11 @@ pub enum Command {
     /// config.json.
     #[cfg(unix)]
     WithToken(with_token::WithToken),
-    /// Commands for swarms that `docker swarm` lacks
+    /// Upgrade, back up and restore the swarm itself
     Swarm(Group<swarm::SwarmCommand>),
-    /// Drain a node for maintenance, and bring it back
+    /// List nodes, drain one for maintenance, and bring it back
     Node(Group<node::NodeCommand>),
-    /// Commands for services that `docker service` lacks
+    /// List services, and explain what is wrong with one
     Service(Group<service::ServiceCommand>),
     /// See the containers of tasks that have sidecars, init containers, probes or hooks
     ///
@@ -138,7 +144,7 @@ pub enum Command {
     Automation(Group<automation::AutomationCommand>),
     /// Limit the CPU, memory and replicas that the operators of a stack may deploy
     Quota(Group<quota::QuotaCommand>),
-    /// Commands for networks that `docker network` lacks
+    /// Test the network between the nodes
     Network(Group<network::NetworkCommand>),
     /// See, move, back up and restore the volumes of services, on all nodes
     ///
@@ -174,6 +180,7 @@ impl Command {
             Self::Login(command) => command.run().await?,
             Self::Context(command) => command.run().await?,
             Self::Deploy(command) => return command.run().await,
+            Self::Verb(verb) => return Box::pin(verb.run()).await,
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
             Self::Config(group) => return blob::run(&group.daemon, "config", group.command).await,
@@ -190,19 +197,25 @@ impl Command {
             #[cfg(unix)]
             Self::WithToken(command) => return command.run().await,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
-            Self::Node(group) => node::run(Api::of(&group.daemon)?, group.command).await?,
+            Self::Node(group) => {
+                let api = Api::of(&group.daemon)?;
+                suggest::near_names(&api, "/nodes", node::run(api.clone(), group.command).await).await?;
+            }
             Self::Service(group) => {
                 let api = Api::of(&group.daemon)?;
-                return suggest::full_names(&api, "/services", service::run(&api, group.command).await).await;
+                return suggest::near_names(&api, "/services", service::run(&api, group.command).await).await;
             }
             Self::Pod(group) => pod::run(&Api::of(&group.daemon)?, group.command).await?,
-            Self::Schedule(group) => return schedule::run(&Api::of(&group.daemon)?, group.command).await,
+            Self::Schedule(group) => {
+                let api = Api::of(&group.daemon)?;
+                return suggest::near_names(&api, "/services", schedule::run(&api, group.command).await).await;
+            }
             Self::Automation(group) => automation::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Quota(group) => quota::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
             Self::Volume(group) => {
                 let api = Api::of(&group.daemon)?;
-                suggest::full_names(&api, "/skep/volumes", volume::run(&api, group.command).await).await?;
+                suggest::near_names(&api, "/skep/volumes", volume::run(&api, group.command).await).await?;
             }
             Self::Backup(group) => Box::pin(backup::run(group.daemon, group.command)).await?,
             Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,

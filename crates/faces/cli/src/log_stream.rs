@@ -11,7 +11,7 @@ use tokio_util::io::StreamReader;
 use crate::api::Api;
 
 /// Numbers of the streams in Docker's frames. Any other has an error of the daemon.
-const STDOUT: u8 = 1;
+pub(crate) const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 

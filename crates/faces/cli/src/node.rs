@@ -9,7 +9,7 @@ use skep_api::upkeep::{DrainProgress, Remainder};
 
 use crate::api::{Api, PATIENCE, escaped, is_temporary, query};
 use crate::consent::{self, Consent};
-use crate::format::Format;
+use crate::format::{Format, List};
 use crate::output::{Line, to_stdout};
 use crate::time::seconds;
 use crate::volume::progress::{Display, Poller, Step};
@@ -21,6 +21,9 @@ const STUCK_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
 pub enum NodeCommand {
+    /// List the nodes
+    #[command(visible_alias = "list")]
+    Ls(List),
     /// Drain a node, and wait until its tasks run elsewhere and its volumes have moved
     ///
     /// It asks first if a volume cannot move. It exits with 1 and the reasons if a task or volume has nowhere to go.
@@ -57,6 +60,7 @@ pub struct Drain {
 pub(crate) async fn run(mut api: Api, command: NodeCommand) -> anyhow::Result<()> {
     let _ssh = api.share_ssh_connection()?;
     match command {
+        NodeCommand::Ls(list) => crate::listing::nodes(&api, &list).await,
         NodeCommand::Drain(drain) => drain.run(&api).await,
         NodeCommand::Activate { node, timeout } => activate(&api, &inspect(&api, &node).await?, timeout).await,
     }

@@ -1,4 +1,4 @@
-//! `skep service …`: commands that `docker service` lacks.
+//! `skep service …`: lists and explains services.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -10,11 +10,14 @@ use skep_model::explain::{Explanation, Finding};
 use skep_model::text::plain;
 
 use crate::api::{Api, escaped};
-use crate::format::Format;
+use crate::format::{Format, List};
 use crate::{automation, complete};
 
 #[derive(Subcommand)]
 pub enum ServiceCommand {
+    /// List the services, with their state as visitors find it
+    #[command(visible_alias = "list")]
+    Ls(List),
     /// Explain why a service is not in the state that its spec asks for, and what to do
     ///
     /// The first line names the cause. The last lines list what was checked, and what was not.
@@ -38,6 +41,7 @@ pub enum ServiceCommand {
 
 pub(crate) async fn run(api: &Api, command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
+        ServiceCommand::Ls(list) => crate::listing::services(api, &list).await.and(Ok(ExitCode::SUCCESS)),
         ServiceCommand::Explain { service, exit_code, format } => {
             let explanation = explain(api, &service).await?;
             format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))?;

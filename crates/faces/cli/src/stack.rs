@@ -1,4 +1,4 @@
-//! `skep deploy` and `skep stack …`.
+//! `skep deploy`, `skep stack …`, and Compose's other [`verbs`].
 //!
 //! ```text
 //!   deploy (read the project) -> build -> change (plan, request) -> watch (progress, end)
@@ -6,6 +6,7 @@
 
 mod build;
 mod change;
+mod choice;
 mod contents;
 mod context;
 mod deploy;
@@ -13,28 +14,33 @@ mod display;
 mod flags;
 mod lists;
 mod logs;
+mod members;
+mod removal;
 mod seen;
+mod verbs;
 mod watch;
 pub(crate) mod words;
 
 use std::process::ExitCode;
 
-use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand, value_parser};
+use clap::{Subcommand, value_parser};
 use skep_api::stack::StackDiff;
 use skep_model::overview::{StackDetail, Tone};
 use skep_model::stack::plan::PlannedAction;
 
 pub(crate) use self::change::warn;
 use self::change::{Change, explain_old_daemon};
+use self::choice::{StackChoice, StackName};
 use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
 pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
 pub(crate) use self::flags::WaitFlags;
 pub(crate) use self::seen::progress_lines;
+pub(crate) use self::verbs::Verb;
 pub(crate) use self::watch::Watcher;
 use crate::api::{Api, escaped, query};
 use crate::complete;
+use crate::consent::{self, Consent};
 use crate::context::Daemon;
 use crate::format::{Format, List};
 use crate::output::{Line, to_stdout};
@@ -64,11 +70,8 @@ pub enum StackCommand {
     Ps {
         #[command(flatten)]
         stack: StackName,
-        /// Also list the tasks that have ended and were replaced
-        #[arg(short, long)]
-        all: bool,
         #[command(flatten)]
-        list: List,
+        flags: lists::TaskFlags,
     },
     /// Print the output of a stack's tasks, from all nodes
     ///
@@ -76,7 +79,12 @@ pub enum StackCommand {
     #[command(after_help = "Examples:
   skep stack logs shop migrate
   skep stack logs shop --follow --tail 10")]
-    Logs(logs::LogFlags),
+    Logs {
+        #[command(flatten)]
+        stack: StackName,
+        #[command(flatten)]
+        flags: logs::LogFlags,
+    },
     /// Show a stack's state, services, addresses and volumes
     Inspect {
         #[command(flatten)]
@@ -142,27 +150,16 @@ pub enum StackCommand {
     /// Remove stacks with their services, networks, secrets, configs and history; volumes stay
     #[command(visible_alias = "remove")]
     Rm {
-        #[arg(value_name = "STACK", required = true, value_parser = NonEmptyStringValueParser::new())]
+        /// [default: that of the project in this folder]
+        #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
         #[arg(add = complete::deployed_stacks())]
         stacks: Vec<String>,
         /// Do not wait until they are gone
         #[arg(short, long)]
         detach: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
-}
-
-#[derive(Args)]
-pub struct StackName {
-    /// Name of the stack
-    #[arg(id = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
-    #[arg(add = complete::deployed_stacks())]
-    name: String,
-}
-
-impl StackName {
-    fn path(&self) -> String {
-        path(&self.name)
-    }
 }
 
 pub(crate) fn path(stack: &str) -> String {
@@ -173,12 +170,7 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
     if let StackCommand::Config(flags) = &command {
         return deploy::config(flags).map(|()| ExitCode::SUCCESS);
     }
-    let mut api = Api::of(daemon)?;
-    let connection = api.share_ssh_connection()?;
-    if connection.is_some() {
-        // Requests that begin together would each sign in, and ssh would complain of the shared socket.
-        api.call("GET", "/_ping", Vec::new()).await?;
-    }
+    let (api, _connection) = Api::signed_in(daemon).await?;
     let may_change = match &command {
         StackCommand::Deploy(flags) => !flags.wait.quiet,
         StackCommand::Rollback { wait, .. } => !wait.quiet,
@@ -187,7 +179,8 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
     if may_change {
         daemon.announce()?;
     }
-    Box::pin(perform(&api, command)).await.map(ExitCode::from).map_err(explain_old_daemon)
+    let result = Box::pin(perform(&api, command)).await.map(ExitCode::from).map_err(explain_old_daemon);
+    crate::suggest::near_names(&api, "/skep/stacks", result).await
 }
 
 async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
@@ -197,33 +190,57 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
         StackCommand::Deploy(flags) => return deploy::deploy(api, &flags).await,
         StackCommand::Plan(flags) => return deploy::plan(api, &flags).await,
         StackCommand::Ls(list) => lists::stacks(api, &list).await?,
-        StackCommand::Ps { stack, all, list } => lists::tasks(api, &stack, all, &list).await?,
-        StackCommand::History { stack, list } => lists::history(api, &stack, &list).await?,
-        StackCommand::Logs(flags) => logs::run(api, &flags).await?,
+        StackCommand::Ps { mut stack, mut flags } => {
+            flags.names.extend(stack.take_other_word());
+            lists::tasks(api, &stack.name()?, flags).await?;
+        }
+        StackCommand::History { stack, list } => lists::history(api, &stack.name()?, &list).await?,
+        StackCommand::Logs { mut stack, mut flags } => {
+            flags.services.extend(stack.take_other_word());
+            logs::run(api, &stack.name()?, flags).await?;
+        }
         StackCommand::Inspect { stack, format } => {
-            let detail: StackDetail = api.get(&stack.path()).await?;
+            let detail: StackDetail = api.get(&path(&stack.name()?)).await?;
             format.report_lines(&detail, &words::detail(&detail))?;
         }
-        StackCommand::Diff { stack, from, to, format } => {
+        StackCommand::Diff { mut stack, mut from, mut to, format } => {
+            if to.is_none()
+                && let Some(first) = stack.take_revision(api).await?
+            {
+                to = from.replace(first);
+            }
+            let stack = stack.name()?;
             let range = query(&[("from", &number(from)), ("to", &number(to))]);
-            let diff: StackDiff = api.get(&format!("{}/diff{range}", stack.path())).await?;
-            format.report_lines(&diff, &diff_lines(&stack.name, &diff))?;
+            let diff: StackDiff = api.get(&format!("{}/diff{range}", path(&stack))).await?;
+            format.report_lines(&diff, &diff_lines(&stack, &diff))?;
         }
-        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, with_data, force, basis, leave, wait } => {
+        StackCommand::Rollback {
+            mut stack,
+            revision,
+            dry_run,
+            rollback_writers,
+            with_data,
+            force,
+            basis,
+            leave,
+            wait,
+        } => {
+            let revision = if revision.is_none() { stack.take_revision(api).await? } else { revision };
+            let stack = stack.name()?;
             // The default is fixed first, so that a repeated request cannot mean another revision.
             let revision = match revision {
-                None => Some(api.get::<StackDetail>(&stack.path()).await?.rollback_to).filter(|number| *number > 0),
+                None => Some(api.get::<StackDetail>(&path(&stack)).await?.rollback_to).filter(|number| *number > 0),
                 given => given,
             };
             if let Some(revision) = revision.filter(|_| !wait.quiet) {
-                to_stdout(&[Line::text(&format!("A rollback returns {} to revision {revision}.", stack.name))]);
+                to_stdout(&[Line::text(&format!("A rollback returns {stack} to revision {revision}."))]);
             }
             let mut parameters = vec![("to", number(revision))];
             parameters.extend(leave.parameters());
             parameters.extend(with_data.then(|| ("with-data", "1".to_owned())));
             parameters.extend(rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
             let change = Change {
-                stack: stack.name,
+                stack,
                 routes: ["rollback/plan", "rollback"],
                 parameters,
                 replaces_data: with_data,
@@ -235,7 +252,15 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
                 false => Box::pin(change.carry_out(api, basis.as_deref(), wait)).await,
             };
         }
-        StackCommand::Rm { stacks, detach } => remove(api, &stacks, detach).await?,
+        StackCommand::Rm { mut stacks, detach, consent } => {
+            if stacks.is_empty() {
+                // A script's empty variable must not mean the folder's stack.
+                anyhow::ensure!(consent::has_terminal(), "name the stack, or use `skep down`");
+                stacks.push(StackChoice::default().name()?);
+            }
+            removal::confirm(&stacks.join(", "), consent.force)?;
+            removal::remove(api, &stacks, detach).await?;
+        }
     }
     Ok(0)
 }
@@ -250,18 +275,4 @@ fn diff_lines(stack: &str, diff: &StackDiff) -> Vec<Line> {
         _ => format!("From revision {from} to revision {to} of {stack}:"),
     };
     [vec![Line::new(Tone::Idle, &title, "")], words::services(services)].concat()
-}
-
-/// Prints each name that was removed. As with docker, a failure does not stop the others.
-async fn remove(api: &Api, stacks: &[String], detach: bool) -> anyhow::Result<()> {
-    let mut errors = Vec::new();
-    for stack in stacks {
-        let path = path(stack) + if detach { "" } else { "?wait=1" };
-        match api.call_with_logins("DELETE", &path, "", Bytes::new()).await {
-            Ok(_) => to_stdout(&[Line::text(stack)]),
-            Err(error) => errors.push(format!("{:#}", explain_old_daemon(error))),
-        }
-    }
-    anyhow::ensure!(errors.is_empty(), errors.join("\n"));
-    Ok(())
 }

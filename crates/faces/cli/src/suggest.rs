@@ -1,12 +1,13 @@
-//! Offers the full name of a service or volume to a user who has typed the one of the Compose file, or the stack's.
+//! Offers the nearest names for one that was not found: it may be mistyped, or lack the stack's name.
 
 use hyper::StatusCode;
 use serde_json::Value;
+use skep_model::text::nearest;
 
 use crate::api::{Api, refusal};
 
 /// `list` is the path of all objects of the kind.
-pub(crate) async fn full_names<T>(api: &Api, list: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+pub(crate) async fn near_names<T>(api: &Api, list: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
     let error = match result {
         Err(error) if refusal(&error) == Some(StatusCode::NOT_FOUND) => error,
         other => return other,
@@ -18,6 +19,14 @@ pub(crate) async fn full_names<T>(api: &Api, list: &str, result: anyhow::Result<
     let is_near = |name: &&str| {
         typed.iter().any(|word| name.ends_with(&format!("_{word}")) || name.starts_with(&format!("{word}_")))
     };
-    let near = Vec::from_iter(objects.iter().map(skep_provision::json::name).filter(is_near).take(10));
+    let names = || {
+        objects
+            .iter()
+            .map(|object| object["Description"]["Hostname"].as_str().unwrap_or(skep_provision::json::name(object)))
+    };
+    let mut near = Vec::from_iter(names().filter(is_near).take(10));
+    if near.is_empty() {
+        near.extend(typed.iter().filter_map(|word| nearest(word, names()).filter(|name| name != word)));
+    }
     Err(if near.is_empty() { error } else { anyhow::anyhow!("{message}\nDid you mean {}?", near.join(", ")) })
 }

@@ -6,17 +6,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use crossterm::terminal;
-use serde::Deserialize;
-use skep_api::container::{CreatedExec, ExecCreate, ExecStart};
+use skep_api::container::ExecCreate;
 use skep_model::container::StringOrList;
 use skep_model::text::plain;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::api::{Api, decode, escaped};
+use crate::api::{Api, escaped};
 use crate::context::Daemon;
-use crate::{complete, system};
+use crate::{attach, complete};
 
 #[derive(Args)]
 pub struct Shell {
@@ -53,50 +50,21 @@ pub(crate) fn on(node: Option<&str>) -> String {
     node.map(|node| format!("/skep/nodes/{}", escaped(node))).unwrap_or_default()
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct EndedExec {
-    exit_code: Option<i32>,
-}
-
 impl Shell {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
-        ensure!(io::stdin().is_terminal(), "the input device is not a TTY: for scripts use `docker exec`");
+        ensure!(io::stdin().is_terminal(), "the input device is not a TTY: for scripts use `skep exec`");
         let api = Api::of(&self.daemon)?;
-        let (width, height) = terminal::size()?;
         let command = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
         let config = ExecCreate {
             cmd: Some(StringOrList(command.map(str::to_owned).into())),
             tty: true,
             attach_stdin: true,
             attach_stdout: true,
-            console_size: Some([height, width]),
+
             ..ExecCreate::default()
         };
         let container = format!("{}/containers/{}", on(self.node.as_deref()), escaped(&self.task));
-        let CreatedExec { id } = decode(&api.post(&format!("{container}/exec"), &config).await?)?;
-        let exec = format!("/exec/{}", escaped(&id));
-        let connection =
-            api.upgrade(&format!("{exec}/start"), &ExecStart { tty: true, ..ExecStart::default() }).await?;
-        tokio::spawn(follow_size(api.clone(), exec.clone(), (width, height)));
-        terminal::enable_raw_mode()?;
-        let joined = join_stdio(connection).await;
-        terminal::disable_raw_mode().and(joined)?;
-        let EndedExec { exit_code } = api.get(&format!("{exec}/json")).await?;
-        let code = exit_code.filter(|code| *code >= 0);
-        Ok(ExitCode::from(code.context("the connection to the shell was lost")? as u8))
-    }
-}
-
-/// It polls, because Windows has no signal for a new size.
-async fn follow_size(api: Api, exec: String, mut known: (u16, u16)) -> anyhow::Result<()> {
-    loop {
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        let (width, height) = terminal::size()?;
-        if known != (width, height) {
-            known = (width, height);
-            api.post(&format!("{exec}/resize?w={width}&h={height}"), &()).await?;
-        }
+        attach::exec(&api, &container, config).await
     }
 }
 
@@ -105,17 +73,8 @@ pub(crate) async fn dial_stdio(daemon: &Daemon) -> anyhow::Result<()> {
     let host = daemon.as_docker_chooses()?.host;
     let socket = tokio::net::UnixStream::connect(host.trim_start_matches("unix://")).await;
     // The client may go away at any time.
-    let _ = join_stdio(socket.with_context(|| format!("cannot connect to the daemon at {host}"))?).await;
+    let _ = attach::join_bytes(socket.with_context(|| format!("cannot connect to the daemon at {host}"))?).await;
     Ok(())
-}
-
-/// Returns when the connection's output has ended.
-async fn join_stdio(connection: impl AsyncRead + AsyncWrite + Send + 'static) -> io::Result<()> {
-    let [mut input, mut output] =
-        [system::unbuffered(io::stdin())?, system::unbuffered(io::stdout())?].map(tokio::fs::File::from_std);
-    let (mut reader, mut writer) = tokio::io::split(connection);
-    tokio::spawn(async move { tokio::io::copy(&mut input, &mut writer).await.and(writer.shutdown().await) });
-    tokio::io::copy(&mut reader, &mut output).await.map(drop)
 }
 
 pub(crate) fn ports(text: &str) -> Result<(u16, u16), String> {

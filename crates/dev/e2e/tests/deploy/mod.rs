@@ -12,3 +12,5 @@ mod releases;
 mod settings;
 mod slow;
 mod storage;
+mod verbs;
+mod verbs_with_compose;

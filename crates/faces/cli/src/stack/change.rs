@@ -73,7 +73,12 @@ impl Change {
             }
         };
         // A daemon of 0.2.0 has no plan for data, and would take what is not in the body for deleted.
-        if !self.local_data.is_empty() && decode::<serde_json::Value>(&reply)?.get("Data").is_none() {
+        let is_old = decode::<serde_json::Value>(&reply)?.get("Data").is_none();
+        anyhow::ensure!(
+            !is_old || self.parameters.iter().all(|(name, _)| *name != "service"),
+            "the manager runs skep 0.2.0, which would deploy all services: upgrade the swarm first"
+        );
+        if !self.local_data.is_empty() && is_old {
             anyhow::bail!(
                 "nothing was deployed, because the manager runs skep 0.2.0, which cannot tell that {} is data: \
                  upgrade the swarm first",

@@ -31,6 +31,7 @@ Ctrl-C only stops watching.";
 pub(crate) const DEPLOY_EXAMPLES: &str = "\
 Examples:
   skep deploy                                            the project in this folder
+  skep deploy web                                        one service, with those that it depends on
   skep deploy -H ssh://root@manager                      on another machine, builds included
   skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
   skep deploy -p shop --git https://git.example.com/shop.git#main --watch
@@ -52,6 +53,18 @@ pub struct Deploy {
 
 #[derive(Args)]
 pub struct DeployFlags {
+    /// Print the plan, and change nothing, as `skep stack plan` does
+    #[arg(long, conflicts_with_all = ["watch", "unwatch", "basis"])]
+    dry_run: bool,
+    /// Build the images, which is the default without --dry-run
+    #[arg(long, conflicts_with = "no_build")]
+    build: bool,
+    /// Wait until the services are healthy, also with --detach
+    #[arg(id = "waits", long = "wait", hide = true)]
+    waits: bool,
+    /// Remove the services that the file no longer has, which is the default
+    #[arg(long, hide = true, conflicts_with = "services")]
+    remove_orphans: bool,
     /// After a failure, also roll back services whose new version has run on a volume
     #[arg(long)]
     rollback_writers: bool,
@@ -111,10 +124,15 @@ pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8>
             return Ok(0);
         }
     }
-    let mut change = Box::pin(read(api, &flags.input, &flags.follow, true, Form::of(flags.wait))).await?;
+    let builds = flags.build || !flags.dry_run;
+    let mut change = Box::pin(read(api, &flags.input, &flags.follow, builds, Form::of(flags.wait))).await?;
     change.parameters.extend(flags.no_backup.then(|| ("no-backup", "1".to_owned())));
     change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
-    Box::pin(change.carry_out(api, flags.basis.as_deref(), flags.wait)).await
+    if flags.dry_run {
+        return change.show_plan(api, &Format::for_people()).await;
+    }
+    let wait = WaitFlags { detach: flags.wait.detach && !flags.waits, ..flags.wait };
+    Box::pin(change.carry_out(api, flags.basis.as_deref(), wait)).await
 }
 
 pub(super) async fn plan(api: &Api, flags: &PlanFlags) -> anyhow::Result<u8> {
@@ -138,6 +156,8 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.pull.then(|| ("pull", "1".to_owned())));
     parameters.extend(input.replace_files.iter().map(|path| ("replace-files", path.clone())));
     parameters.extend(input.leave.parameters());
+    parameters.extend(input.services.iter().map(|name| ("service", name.clone())));
+    parameters.extend(input.no_deps.then(|| ("no-deps", "1".to_owned())));
     if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
         let request = git_request(url, input, follow)?;
         return Ok(Change {

@@ -51,6 +51,12 @@ impl ProjectFlags {
 /// The flags that decide a revision's content. A plan with the same flags describes the deploy.
 #[derive(Args)]
 pub(super) struct InputFlags {
+    /// Change only these services, and those that they depend on [default: all]
+    #[arg(value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new(), add = complete::services_of_stack())]
+    pub(super) services: Vec<String>,
+    /// Leave the services that the named ones depend on as they are
+    #[arg(long, requires = "services")]
+    pub(super) no_deps: bool,
     /// Look up the tags of all images again, also of base images in builds
     #[arg(long)]
     pub(super) pull: bool,
@@ -95,7 +101,7 @@ impl LeaveFlag {
 #[derive(Args, Default)]
 pub(super) struct FollowFlags {
     /// Deploy every new commit of the branch from now on, in your role; prints the webhook and its secret once
-    #[arg(long, requires = "git", help_heading = GIT)]
+    #[arg(long, requires = "git", conflicts_with = "services", help_heading = GIT)]
     pub(super) watch: bool,
     /// Time between two looks at the branch [default: 1m]
     #[arg(long, value_name = "DURATION", requires = "watch", value_parser = crate::time::seconds, help_heading = GIT)]

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use clap::Args;
 use serde_json::{Value, json};
 use skep_api::node::Node;
+use skep_api::service::Service;
 use skep_api::task::Task;
-use skep_model::STACK_LABEL;
-use skep_model::overview::{RevisionRow, StackDetail, StackRow};
+use skep_model::overview::{RevisionRow, StackDetail, StackMember, StackRow, Tone};
 
-use super::StackName;
+use super::members::{self, has_ended};
 use super::words::short_digests;
-use crate::api::{Api, query};
+use crate::api::Api;
 use crate::format::List;
 use crate::output::{Line, to_stderr};
 use crate::time;
@@ -44,9 +45,9 @@ pub(super) async fn stacks(api: &Api, list: &List) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) async fn history(api: &Api, stack: &StackName, list: &List) -> anyhow::Result<()> {
-    let history: Vec<RevisionRow> = api.get(&format!("{}/history", stack.path())).await?;
-    let prefix = format!("{}_", stack.name);
+pub(super) async fn history(api: &Api, stack: &str, list: &List) -> anyhow::Result<()> {
+    let history: Vec<RevisionRow> = api.get(&format!("{}/history", super::path(stack))).await?;
+    let prefix = format!("{stack}_");
     let row = |revision: &RevisionRow| {
         let changed = Vec::from_iter(revision.changed.iter().map(|name| name.strip_prefix(&prefix).unwrap_or(name)));
         json!({
@@ -71,17 +72,66 @@ pub(super) async fn history(api: &Api, stack: &StackName, list: &List) -> anyhow
     Ok(())
 }
 
-pub(super) async fn tasks(api: &Api, stack: &StackName, all: bool, list: &List) -> anyhow::Result<()> {
-    let filters = json!({ "label": [format!("{STACK_LABEL}={}", stack.name)] }).to_string();
-    let paths = [stack.path(), format!("/tasks{}", query(&[("filters", &filters)]))];
-    let (detail, tasks, nodes): (StackDetail, Vec<Task>, Vec<Node>) =
-        tokio::try_join!(api.get(&paths[0]), api.get(&paths[1]), api.get("/nodes"))?;
-    let columns = ["ID", "Name", "Node", "State", "Since", "Image", "Error"];
-    list.print_values(&columns, task_rows(&detail, tasks, &nodes, all))
+#[derive(Args)]
+pub struct TaskFlags {
+    /// Services, named as in the Compose file [default: all]
+    #[arg(value_name = "SERVICE", add = crate::complete::services_of_stack())]
+    pub(super) names: Vec<String>,
+    /// Also list the tasks that have ended and were replaced
+    #[arg(short, long)]
+    all: bool,
+    /// List only the tasks in this state, such as running, failed or exited
+    #[arg(long, value_name = "STATE")]
+    status: Vec<String>,
+    /// Print only the names of the services that run, or with --all of all
+    #[arg(long, conflicts_with_all = ["format", "quiet"])]
+    services: bool,
+    #[command(flatten)]
+    list: List,
 }
 
-fn has_ended(task: &Task) -> bool {
-    ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"].contains(&&*task.status.state)
+pub(super) async fn tasks(api: &Api, stack: &str, flags: TaskFlags) -> anyhow::Result<()> {
+    let ((mut detail, mut tasks), nodes): (_, Vec<Node>) =
+        tokio::try_join!(members::with_tasks(api, stack), api.get("/nodes"))?;
+    if !flags.services && tasks.iter().any(|task| detail.services.iter().all(|member| member.id != task.service_id)) {
+        add_runs(api, &mut detail).await?;
+    }
+    if !flags.names.is_empty() {
+        let named = flags.names.iter().map(|name| members::find(stack, &detail.services, name).cloned());
+        detail.services = named.collect::<anyhow::Result<_>>()?;
+    }
+    let is_in = |task: &Task, state: &String| *state == task.status.state || (state == "exited" && has_ended(task));
+    tasks.retain(|task| flags.status.is_empty() || flags.status.iter().any(|state| is_in(task, state)));
+    if flags.services {
+        let counts = |task: &&Task| !flags.status.is_empty() || !has_ended(task);
+        let has_task = |id: &str| tasks.iter().filter(counts).any(|task| task.service_id == id);
+        let listed =
+            detail.services.iter().filter(|member| (flags.all && flags.status.is_empty()) || has_task(&member.id));
+        crate::output::to_stdout(&Vec::from_iter(listed.map(|member| Line::text(&member.short_name))));
+        return Ok(());
+    }
+    let columns = ["ID", "Name", "Node", "State", "Since", "Image", "Error"];
+    flags.list.print_values(&columns, task_rows(&detail, tasks, &nodes, flags.all))?;
+    // A service may have no task, or be down while its tasks run.
+    for StackMember { short_name, service, .. } in detail.services.iter().filter(|_| flags.list.is_for_people()) {
+        let health = &service.health;
+        if health.tone != Tone::Good && !health.summary.is_empty() {
+            to_stderr(&[Line::new(health.tone, &format!("{short_name}: {}. ", health.state), &health.summary)]);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the one-off runs, which have the stack's label and are none of its services.
+async fn add_runs(api: &Api, detail: &mut StackDetail) -> anyhow::Result<()> {
+    for run in api.get::<Vec<Service>>(&format!("/services{}", members::of_stack(&detail.stack.name))).await? {
+        if detail.services.iter().all(|member| member.id != run.id) {
+            let mut member = StackMember { id: run.id, short_name: run.spec.name.clone(), ..StackMember::default() };
+            member.service.name = run.spec.name;
+            detail.services.push(member);
+        }
+    }
+    Ok(())
 }
 
 /// The services come in the order of the deploy, and a slot's tasks from the newest to the oldest, ended ones last.
@@ -111,6 +161,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
                 "Since": time::age(&task.status.timestamp.0.to_string()).unwrap_or_default(),
                 "Image": image.split_once('@').map_or(short_digests(image), |(name, _digest)| name),
                 "Error": task.status.error,
+                "Ports": member.ports.join(", "),
             }));
         }
     }

@@ -175,7 +175,10 @@ pub(crate) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result
     let mut started = request_restore(api, &request).await?;
     consent::explain(&started.consequences);
     if request.dry_run {
-        consent::ask()?;
+        // The daemon refuses a new name that is taken, so that restore replaces nothing.
+        if request.new_name.is_empty() {
+            consent::ask()?;
+        }
         started = request_restore(api, &RestoreRequest { dry_run: false, plan: started.plan, ..request }).await?;
     }
     arguments.waiting.finish(api, &started.run_id).await

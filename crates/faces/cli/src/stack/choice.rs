@@ -1,0 +1,84 @@
+//! Finds the stack that a command means: the named one, or that of the project in this folder.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueHint};
+use skep_compose::Options;
+use skep_model::overview::StackRow;
+
+use crate::api::Api;
+use crate::complete;
+use crate::disk::{self, Disk};
+use crate::system::to_slashes;
+
+/// The flags of `docker compose` that decide the project's name.
+#[derive(Args, Default)]
+#[command(next_help_heading = "Project")]
+pub(super) struct StackChoice {
+    /// Name of the stack [default: that of the project in this folder]
+    #[arg(short, long, value_name = "NAME", value_parser = project_name, add = complete::deployed_stacks())]
+    project_name: Option<String>,
+    /// Compose file; may be repeated
+    #[arg(short, long, value_hint = ValueHint::FilePath)]
+    file: Vec<String>,
+    /// File with the variables that the project's name needs [default: .env]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    env_file: Vec<String>,
+    /// Folder of the project [default: that of the first file]
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    project_directory: Option<String>,
+}
+
+/// `docker compose run` has `-p` for ports.
+fn project_name(text: &str) -> anyhow::Result<String> {
+    anyhow::ensure!(!text.is_empty() && !text.contains(':'), "name a stack. For a port, use `skep port-forward`");
+    Ok(text.to_owned())
+}
+
+impl StackChoice {
+    pub(super) fn name(&self) -> anyhow::Result<String> {
+        if let Some(name) = &self.project_name {
+            return Ok(name.clone());
+        }
+        let options = Options {
+            files: self.file.iter().map(|path| to_slashes(path)).collect(),
+            env_files: self.env_file.iter().map(|path| to_slashes(path)).collect(),
+            project_directory: self.project_directory.as_deref().map(to_slashes),
+            ..Options::in_folder(&disk::working_directory()?)
+        };
+        let of_variable = crate::known_swarms::variable("COMPOSE_PROJECT_NAME");
+        let name = of_variable.map_or_else(|| skep_compose::project_name(&Disk::default(), &options), Ok);
+        name.map_err(|problem| {
+            anyhow::anyhow!("{problem}\nWithout the project's files, name its stack: see `skep stack ls`, and -p.")
+        })
+    }
+}
+
+/// The stack of a command of `skep stack`.
+#[derive(Args)]
+pub struct StackName {
+    /// Name of the stack [default: that of the project in this folder]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
+    stack: Option<String>,
+    /// The same as STACK
+    #[arg(short, long, value_name = "NAME", value_parser = project_name, add = complete::deployed_stacks())]
+    project_name: Option<String>,
+}
+
+impl StackName {
+    pub(super) fn name(self) -> anyhow::Result<String> {
+        anyhow::ensure!(self.stack.is_none() || self.project_name.is_none(), "name the stack only once");
+        StackChoice { project_name: self.stack.or(self.project_name), ..StackChoice::default() }.name()
+    }
+
+    /// With -p, the first word is no stack. Removes and returns it.
+    pub(super) fn take_other_word(&mut self) -> Option<String> {
+        self.stack.take_if(|_| self.project_name.is_some())
+    }
+
+    /// Removes and returns the first word if it is the number of a revision, and no stack has that name.
+    pub(super) async fn take_revision(&mut self, api: &Api) -> anyhow::Result<Option<u64>> {
+        let Some(number) = self.stack.as_ref().and_then(|word| word.parse().ok()) else { return Ok(None) };
+        let stacks: Vec<StackRow> = api.get("/skep/stacks").await?;
+        Ok(self.stack.take_if(|word| stacks.iter().all(|stack| stack.name != *word)).and(Some(number)))
+    }
+}

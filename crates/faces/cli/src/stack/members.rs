@@ -1,0 +1,63 @@
+//! Finds a stack's services by their short names, and their tasks.
+
+use anyhow::{Context, ensure};
+use serde_json::json;
+use skep_api::task::Task;
+use skep_model::STACK_LABEL;
+use skep_model::overview::{StackDetail, StackMember};
+use skep_model::text::no_such_service;
+
+use crate::api::{Api, escaped, query};
+
+pub(super) fn find<'a>(stack: &str, members: &'a [StackMember], name: &str) -> anyhow::Result<&'a StackMember> {
+    let found = members.iter().find(|member| member.short_name == name);
+    let names = || Vec::from_iter(members.iter().map(|member| member.short_name.as_str()));
+    found
+        .or(members.iter().find(|member| member.service.name == name))
+        .with_context(|| no_such_service(stack, name, &names()))
+}
+
+/// Returns the query that lists the stack's services or tasks.
+pub(super) fn of_stack(stack: &str) -> String {
+    query(&[("filters", &json!({ "label": [format!("{STACK_LABEL}={stack}")] }).to_string())])
+}
+
+pub(super) async fn with_tasks(api: &Api, stack: &str) -> anyhow::Result<(StackDetail, Vec<Task>)> {
+    let paths = [super::path(stack), format!("/tasks{}", of_stack(stack))];
+    tokio::try_join!(api.get(&paths[0]), api.get(&paths[1]))
+}
+
+pub(super) fn has_ended(task: &Task) -> bool {
+    ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"].contains(&&*task.status.state)
+}
+
+pub(super) fn container_path(task: &Task) -> Option<String> {
+    let id = &task.status.container_status.as_ref()?.container_id;
+    (!id.is_empty()).then(|| format!("/containers/{}", escaped(id)))
+}
+
+/// Returns the paths of a service's running containers, or that of the replica `index`. There is at least one.
+pub(super) async fn containers(
+    api: &Api,
+    stack: &str,
+    service: &str,
+    index: Option<u64>,
+) -> anyhow::Result<Vec<String>> {
+    let (detail, mut tasks) = with_tasks(api, stack).await?;
+    let member = find(stack, &detail.services, service)?;
+    tasks.retain(|task| task.service_id == member.id && !has_ended(task) && !member.lost_tasks.contains(&task.id));
+    tasks.retain(|task| matches!(&*task.desired_state, "running" | "complete"));
+    tasks.sort_by_key(|task| (task.status.state != "running", task.slot, task.node_id.clone()));
+    let is_global = member.service.mode.starts_with("global");
+    let chosen = tasks
+        .iter()
+        .zip(1..)
+        .filter(|(task, position)| index.is_none_or(|index| index == if is_global { *position } else { task.slot }));
+    let paths = Vec::from_iter(chosen.filter_map(|(task, _)| container_path(task)));
+    let replica = index.map(|index| format!("replica {index} of ")).unwrap_or_default();
+    ensure!(
+        !paths.is_empty(),
+        "{replica}{service} is not running: see `skep ps`. `skep run {service} COMMAND` starts a task for one command"
+    );
+    Ok(paths)
+}

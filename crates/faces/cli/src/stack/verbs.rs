@@ -1,0 +1,99 @@
+//! The verbs of `docker compose`, for the stack of the project in this folder.
+
+mod copy;
+mod down;
+mod lifecycle;
+mod process;
+mod run;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+
+use self::lifecycle::{RestartFlags, Services, StartFlags, StopFlags};
+use super::choice::StackChoice;
+use super::{lists, logs};
+use crate::api::Api;
+use crate::context::Daemon;
+
+/// A verb's own flags, with those that choose the stack and the daemon.
+#[derive(Args)]
+pub struct OnStack<T: Args> {
+    #[command(flatten)]
+    flags: T,
+    #[command(flatten)]
+    choice: StackChoice,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+#[derive(Subcommand)]
+pub enum Verb {
+    /// List the project's tasks
+    Ps(OnStack<lists::TaskFlags>),
+    /// Print the output of the project's services
+    #[command(mut_arg("file", |file| file.short(None)))]
+    Logs(OnStack<logs::LogFlags>),
+    /// Run a command once, in a new task of a service
+    ///
+    /// The task has the deployed service's image, variables, secrets, networks and volumes, but none of its ports,
+    /// aliases or sidecars. It is removed at its end, or a minute after this machine was last heard from.
+    #[command(after_help = "Examples:
+  skep run web ./manage.py createsuperuser
+  skep run db pg_dump -h db -U shop >dump.sql
+  skep run --detach web ./manage.py reindex")]
+    Run(OnStack<run::RunFlags>),
+    /// Run a command in a running task of a service
+    #[command(after_help = "Examples:
+  skep exec web sh
+  skep exec db psql -U shop")]
+    Exec(OnStack<process::ExecFlags>),
+    /// Copy files between this machine and a service
+    #[command(after_help = "Examples:
+  skep cp web:/app/report.csv .
+  skep cp ./uploads/. web:/app/uploads")]
+    Cp(OnStack<copy::CopyFlags>),
+    /// Replace the tasks of services, as an update does
+    Restart(OnStack<RestartFlags>),
+    /// Stop services; their sites show a maintenance page
+    ///
+    /// Their schedules pause, and they raise no alert. `skep start` or a deploy starts them again.
+    Stop(OnStack<StopFlags>),
+    /// Start stopped services, and those that they depend on
+    Start(OnStack<StartFlags>),
+    /// Look for newer images, which the next deploy takes
+    Pull(OnStack<Services>),
+    /// Remove the project's stack; its volumes stay
+    Down(OnStack<down::DownFlags>),
+}
+
+impl Verb {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Ps(verb) => verb.perform(lists::tasks).await?,
+            Self::Logs(verb) => verb.perform(logs::run).await?,
+            Self::Run(verb) => return verb.perform(run::run).await,
+            Self::Exec(verb) => return verb.perform(process::exec).await,
+            Self::Cp(verb) => verb.perform(copy::run).await?,
+            Self::Restart(verb) => verb.announced()?.perform(lifecycle::restart).await?,
+            Self::Stop(verb) => verb.announced()?.perform(lifecycle::stop).await?,
+            Self::Start(verb) => verb.announced()?.perform(lifecycle::start).await?,
+            Self::Pull(verb) => verb.announced()?.perform(lifecycle::pull).await?,
+            Self::Down(verb) => verb.announced()?.perform(down::run).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl<T: Args> OnStack<T> {
+    fn announced(self) -> anyhow::Result<Self> {
+        self.daemon.announce().and(Ok(self))
+    }
+
+    async fn perform<R>(self, work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>) -> anyhow::Result<R> {
+        let stack = self.choice.name()?;
+        let (api, _connection) = Api::signed_in(&self.daemon).await?;
+        let result = Box::pin(work(&api, &stack, self.flags)).await;
+        crate::suggest::near_names(&api, "/skep/stacks", result).await
+    }
+}

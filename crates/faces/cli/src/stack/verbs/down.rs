@@ -1,0 +1,84 @@
+//! `skep down`: stops the services in their order, removes the stack, and on request gives its volumes up.
+
+use anyhow::ensure;
+use clap::Args;
+use hyper::StatusCode;
+use serde_json::Value;
+use skep_model::overview::{StackDetail, VolumeRow};
+
+use super::lifecycle::{self, StopFlags};
+use crate::api::{Api, refusal};
+use crate::consent;
+use crate::stack::{path, removal, warn};
+use crate::volume::Sacrifice;
+
+#[derive(Args)]
+pub struct DownFlags {
+    /// Also give up the data in the stack's own volumes, as `skep volume forget` does; it needs an admin
+    #[arg(short, long)]
+    volumes: bool,
+    /// Time after which a task is killed [default: its stop_grace_period]
+    #[arg(short, long, value_name = "SECONDS", value_parser = lifecycle::timeout)]
+    timeout: Option<u64>,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long, alias = "yes")]
+    force: bool,
+    /// Also remove the services that the file no longer has, which is the default
+    #[arg(long, hide = true)]
+    remove_orphans: bool,
+    #[arg(hide = true)]
+    services: Vec<String>,
+}
+
+pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Result<()> {
+    ensure!(
+        flags.services.is_empty(),
+        "`skep down` removes the whole stack. Use `skep stop {}`, or deploy a file without that service",
+        flags.services.join(" ")
+    );
+    let detail: StackDetail = match api.get(&path(stack)).await {
+        Err(error) if refusal(&error) == Some(StatusCode::NOT_FOUND) => {
+            ensure!(
+                !flags.volumes,
+                "the swarm has no stack {stack}. `skep volume forget` gives up a volume that is left"
+            );
+            warn(&[format!("the swarm has no stack {stack}")]);
+            return Ok(());
+        }
+        detail => detail?,
+    };
+    let volumes = if flags.volumes { own_volumes(api, &detail).await? } else { Vec::new() };
+    if volumes.is_empty() {
+        removal::confirm(stack, flags.force)?;
+    } else if !flags.force {
+        consent::explain(&[format!(
+            "This removes the stack {stack}, and gives up THE DATA in {}.",
+            volumes.join(", ")
+        )]);
+        consent::ask()?;
+    }
+    let stopped = lifecycle::stop(api, stack, StopFlags { timeout: flags.timeout, ..StopFlags::default() }).await;
+    match stopped {
+        Err(error) if refusal(&error) != Some(StatusCode::FORBIDDEN) => {
+            warn(&[format!("the services end in no order: {error:#}")])
+        }
+        stopped => stopped?,
+    }
+    removal::remove(api, &[stack.to_owned()], false).await?;
+    for volume in volumes {
+        consent::explain(&[format!("{volume}: {}", Sacrifice::Forget.submit(api, &volume, false).await?.join(" "))]);
+    }
+    Ok(())
+}
+
+/// As under Compose, external volumes and mounted folders stay.
+async fn own_volumes(api: &Api, detail: &StackDetail) -> anyhow::Result<Vec<String>> {
+    let (session, rows): (Value, Vec<VolumeRow>) =
+        tokio::try_join!(api.get("/skep/session"), api.get("/skep/volumes"))?;
+    ensure!(session["Role"].as_str().is_none_or(|role| role == "admin"), "--volumes needs the role admin");
+    let stack = &detail.stack.name;
+    let is_folder = |name: &str| ["_files.", "_host-"].iter().any(|kind| name.starts_with(&format!("{stack}{kind}")));
+    let is_mounted = |name: &str| detail.volumes.iter().any(|volume| volume.name == name && !volume.home.is_empty());
+    let own = rows.into_iter().filter(|row| row.stack == *stack).map(|row| row.name);
+    Ok(own.filter(|name| is_mounted(name) && !is_folder(name)).collect())
+}

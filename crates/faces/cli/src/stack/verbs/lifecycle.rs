@@ -1,0 +1,176 @@
+//! `skep stop`, `start`, `restart` and `pull`. The swarm does the work, and these commands wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use skep_api::stack::ChoreReply;
+use skep_model::overview::{StackMember, Tone};
+
+use crate::api::{Api, PATIENCE, is_temporary, query};
+use crate::complete;
+use crate::output::{Line, to_stderr, to_stdout};
+use crate::stack::{members, path, warn};
+use crate::time::seconds;
+
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// Time that started tasks must last. After a restart, the update watches them.
+const LASTING: Duration = Duration::from_secs(5);
+/// A fault from before the command, or a program that exits until its database answers, needs this time to pass.
+const FAULT_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Args, Default)]
+pub struct Services {
+    /// Services, named as in the Compose file [default: all]
+    #[arg(value_name = "SERVICE", value_parser = clap::builder::NonEmptyStringValueParser::new(), add = complete::services_of_stack())]
+    services: Vec<String>,
+    /// Print only warnings and failures
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+#[derive(Args, Default)]
+pub struct StartFlags {
+    #[command(flatten)]
+    named: Services,
+    /// Do not wait for the result
+    #[arg(short, long, overrides_with = "wait")]
+    detach: bool,
+    /// Wait for the result, which is the default
+    #[arg(long, hide = true)]
+    wait: bool,
+}
+
+#[derive(Args, Default)]
+pub struct StopFlags {
+    #[command(flatten)]
+    pub(super) common: StartFlags,
+    /// Time after which a task is killed [default: its stop_grace_period]
+    #[arg(short, long, value_name = "SECONDS", value_parser = timeout)]
+    pub(super) timeout: Option<u64>,
+}
+
+#[derive(Args)]
+pub struct RestartFlags {
+    #[command(flatten)]
+    stop: StopFlags,
+    /// Leave out the services that follow by `restart: true` in `depends_on`
+    #[arg(long)]
+    no_deps: bool,
+}
+
+pub(super) fn timeout(text: &str) -> Result<u64, String> {
+    text.parse().or_else(|_| seconds(text).map_err(|error| error.to_string()))
+}
+
+/// Returns the full names of the services that the request concerns.
+async fn request(
+    api: &Api,
+    stack: &str,
+    verb: &str,
+    named: &Services,
+    options: &[(&str, &str)],
+) -> anyhow::Result<Vec<String>> {
+    let mut parameters = options.to_vec();
+    parameters.extend(named.services.iter().map(|name| ("service", name.as_str())));
+    let reply: ChoreReply =
+        api.call_patiently("POST", &format!("{}/{verb}{}", path(stack), query(&parameters)), &()).await?;
+    warn(&reply.warnings);
+    Ok(reply.services)
+}
+
+fn number(value: Option<u64>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+pub(super) async fn stop(api: &Api, stack: &str, flags: StopFlags) -> anyhow::Result<()> {
+    let services = request(api, stack, "stop", &flags.common.named, &[("t", &number(flags.timeout))]).await?;
+    wait(api, stack, &flags.common, services, &Goal::Stopped).await
+}
+
+pub(super) async fn start(api: &Api, stack: &str, flags: StartFlags) -> anyhow::Result<()> {
+    let services = request(api, stack, "start", &flags.named, &[]).await?;
+    wait(api, stack, &flags, services, &Goal::Started).await
+}
+
+pub(super) async fn restart(
+    api: &Api,
+    stack: &str,
+    RestartFlags { stop, no_deps }: RestartFlags,
+) -> anyhow::Result<()> {
+    let (_, tasks) = members::with_tasks(api, stack).await?;
+    let old = tasks.into_iter().filter(|task| task.desired_state == "running").map(|task| task.id).collect();
+    let options = [("t", &*number(stop.timeout)), ("no-deps", if no_deps { "1" } else { "" })];
+    let services = request(api, stack, "restart", &stop.common.named, &options).await?;
+    wait(api, stack, &stop.common, services, &Goal::RunningWithout(old)).await
+}
+
+pub(super) async fn pull(api: &Api, stack: &str, named: Services) -> anyhow::Result<()> {
+    let newer = request(api, stack, "pull", &named, &[]).await?.join(", ");
+    if !named.quiet {
+        to_stdout(&[Line::text(&match newer.as_str() {
+            "" => "No tag has a newer image. `skep deploy --pull` also renews the base images of builds.".to_owned(),
+            _ => format!("These services have a newer image, which their next `skep deploy` takes: {newer}"),
+        })]);
+    }
+    Ok(())
+}
+
+enum Goal {
+    Stopped,
+    Started,
+    /// The ids of the tasks that must have ended.
+    RunningWithout(BTreeSet<String>),
+}
+
+impl Goal {
+    fn is_reached(&self, member: &StackMember, tasks: &[skep_api::task::Task]) -> anyhow::Result<bool> {
+        let (name, row) = (&member.short_name, &member.service);
+        let state = row.health.state.as_str();
+        if matches!(self, Self::Stopped) {
+            ensure!(matches!(state, "stopping" | "stopped" | "removing"), "another request has started {name} again");
+            return Ok(state != "stopping");
+        }
+        let is_old = |id: &String| matches!(self, Self::RunningWithout(old) if old.contains(id));
+        let mut live = tasks.iter().filter(|task| task.service_id == member.id && !members::has_ended(task));
+        let has_old = live.any(|task| is_old(&task.id) && !member.lost_tasks.contains(&task.id));
+        let is_settled =
+            !matches!(row.health.tone, Tone::Busy | Tone::Bad) && (row.running >= row.desired || state == "exited");
+        Ok(row.mode == "scheduled" || (is_settled && !has_old))
+    }
+}
+
+/// Prints each change of a service's state, until all have reached the goal or one stays at fault.
+async fn wait(api: &Api, stack: &str, flags: &StartFlags, mut pending: Vec<String>, goal: &Goal) -> anyhow::Result<()> {
+    let (mut shown, mut well_at, mut answered_at) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
+    let mut reached_at = BTreeMap::new();
+    while !pending.is_empty() && (flags.wait || !flags.detach) {
+        tokio::time::sleep(POLL_PERIOD).await;
+        let (detail, tasks) = match members::with_tasks(api, stack).await {
+            Err(error) if is_temporary(&error) && answered_at.elapsed() < PATIENCE => continue,
+            answer => answer.context("the swarm has accepted the request, and its result is not known")?,
+        };
+        answered_at = Instant::now();
+        let awaited = std::mem::take(&mut pending);
+        for member in detail.services.iter().filter(|member| awaited.contains(&member.service.name)) {
+            let (name, health) = (&member.service.name, &member.service.health);
+            if shown.insert(name.clone(), health.state.clone()).as_ref() != Some(&health.state) && !flags.named.quiet {
+                to_stderr(&[Line::new(health.tone, &member.short_name, &format!(": {}", health.state))]);
+            }
+            if goal.is_reached(member, &tasks)? {
+                let has_lasted = reached_at.entry(name.clone()).or_insert(answered_at).elapsed() > LASTING;
+                pending.extend((matches!(goal, Goal::Started) && !has_lasted).then(|| name.clone()));
+                continue;
+            }
+            reached_at.remove(name);
+            let well_at = well_at.entry(name.clone()).or_insert(answered_at);
+            if health.tone < Tone::Warning {
+                *well_at = answered_at;
+            }
+            ensure!(well_at.elapsed() < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
+            pending.push(name.clone());
+        }
+    }
+    Ok(())
+}
