@@ -201,3 +201,15 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await confirm();
   await sees("Nothing is backed up");
 });
+
+test("a stack is stopped and started", async () => {
+  await open("Stacks");
+  await follow("shop");
+  await press("Stop shop");
+  await confirm();
+  await soon("skep stack ls --format '{{.State}}.'", "stopped.");
+  await look("stopped-stack");
+  await press("Start shop");
+  await confirm();
+  await soon("skep -p shop ps --services", "db");
+});

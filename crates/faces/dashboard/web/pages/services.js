@@ -23,6 +23,7 @@ import {
   trail,
 } from "../parts/basics.js";
 import { UsageCharts } from "../parts/charts.js";
+import { stopOrStart } from "../parts/chores.js";
 import { tell } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
 import { changeImage, promote, removal, restart, rollBack, runNow, scale, setImage } from "../parts/service-actions.js";
@@ -33,7 +34,7 @@ import { ServiceTraffic, trafficLink } from "../parts/traffic.js";
 import { ServiceAutomation } from "./automation.js";
 import { TaskHistory, taskTable } from "./tasks.js";
 
-const ACTIONS = [runNow, promote, scale, changeImage, restart, rollBack, removal];
+const ACTIONS = [runNow, promote, scale, changeImage, restart, stopOrStart, rollBack, removal];
 const WORKLOAD_ACTIONS = [runNow, scale, restart];
 
 /** @type {Column<ServiceRow>} */

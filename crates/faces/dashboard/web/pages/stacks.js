@@ -5,6 +5,7 @@ import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { services, stacks, swarm } from "../lib/swarm.js";
 import { ago, heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail } from "../parts/basics.js";
+import { chore, isStopped } from "../parts/chores.js";
 import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
@@ -99,12 +100,16 @@ function Stack({ stack, view }) {
     Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
     Git: mayDeploy(Name) && html`<${GitForm} stack=${stack} />`,
   };
+  const chores = [
+    services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name),
+    !isStopped(stack) && [chore("Restart", Name), chore("Stop", Name)],
+  ];
   const origin = isNamespace(Name) ? "A Kubernetes namespace: change it with kubectl" : "Made by docker stack deploy";
   const progress = (!view || view === "overview") && rollout(stack);
   const isToldByRollout = progress && (stack.Deploying || stack.DeployFailure);
   return html`
     ${trail(link("#/stacks", "Stacks"))}
-    ${heading(Name, healthBadge(Health), mayDeploy(Name) && [rollBack, removal(Name)])}
+    ${heading(Name, healthBadge(Health), mayDeploy(Name) && [...chores, rollBack, removal(Name)])}
     ${meta(
       Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : origin,
       stack.DeployedAt && [ago(stack.DeployedAt), stack.Author && ` by ${stack.Author}`],
