@@ -90,6 +90,11 @@ pub struct Remarks {
 }
 
 impl Facts {
+    /// Whether Docker has the host again, as after `skep takeover --back`. skep's old containers must not start then.
+    pub fn may_have_outdated_skep(&self) -> bool {
+        self.is_docker_unit_active && self.program.is_some()
+    }
+
     pub fn parse(destination: &str, output: &str) -> Self {
         // A login script may print other lines.
         let pairs = Vec::from_iter(output.lines().filter_map(|line| line.strip_prefix("skep-fact ")?.split_once(' ')));

@@ -101,6 +101,7 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
 pub fn describe(host: &Facts, address: Ipv4Addr, entry: Entry) -> String {
     let steps = [
         host.has_dockerd.then(|| "STOP dockerd and its containers".to_owned()),
+        host.may_have_outdated_skep().then(|| "set the data of an earlier skep aside".to_owned()),
         host.program.is_none().then(|| "install skep".to_owned()),
         (host.program.is_some() && !host.is_skep_enabled).then(|| "start skep".to_owned()),
         (!host.may_use_socket).then(|| format!("add {} to the group docker", host.user)),

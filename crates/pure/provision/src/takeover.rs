@@ -10,7 +10,9 @@ mod tests;
 mod types;
 mod volumes;
 
-pub use self::back::{changed_services, late_transfers, stranded_data, transfers, transfers_before_start};
+pub use self::back::{
+    changed_services, late_transfers, stranded_data, stranded_in_containers, transfers, transfers_before_start,
+};
 pub use self::plan::{missing_tasks, plan};
 pub use self::types::{
     HostPlan, HostSurvey, Object, Objects, Place, Plan, Record, Stage, Survey, Transfer, VolumePlan,

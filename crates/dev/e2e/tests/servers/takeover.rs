@@ -232,8 +232,14 @@ fn the_data_of_compose_reaches_the_stack_that_follows_a_takeover_and_returns_fro
     shell.sh("docker exec shop_web.1 cp /data/first /data/second").ok();
 
     laptop(&shell, &format!("{TAKEOVER} --back")).fails("older data in /var/lib/shop/rows");
-    laptop(&shell, &format!("{TAKEOVER} --back --leave-data shop_files.rows")).ok();
+    let back = format!("{TAKEOVER} --back --leave-data shop_files.rows");
+    shell.sh("docker create --name web -v other:/data busybox true").ok();
+    laptop(&shell, &back).fails("/data of web is now in other");
+    laptop(&shell, &format!("{back} --leave-data other")).ok();
     assert_eq!(shell.sh("docker exec web ls /data | xargs").ok(), "first second");
+
+    has(&laptop(&shell, "skep setup -y --replace-docker root@server1 2>&1").ok(), &["earlier skep is now in"]);
+    assert_eq!(shell.sh("docker ps -aq; docker service ls -q").ok(), "");
 }
 
 #[test]

@@ -220,6 +220,11 @@ impl Setup {
         fleet::open_firewalls(hosts, addresses, ports, true).await?;
         each(hosts.iter_mut().filter(|host| host.facts.member.is_none() || !host.facts.may_use_socket), async |host| {
             say(&format!("Installing and starting skep on {}", host.facts.destination));
+            if host.facts.may_have_outdated_skep()
+                && let Some(folder) = host.ask::<Option<String>>(Request::MakeRoom).await?
+            {
+                say(&format!("{}: the data of an earlier skep is now in {folder}", host.facts.destination));
+            }
             if host.facts.has_dockerd {
                 host.tell(Request::StopDocker).await?;
             }

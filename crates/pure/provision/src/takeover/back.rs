@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_model::extras::volumes::SLOT_SUFFIX;
 use skep_model::path::clean;
 
-use super::types::{Place, Plan, Record, Stage, Transfer};
+use super::types::{HostPlan, Place, Plan, Record, Stage, Transfer};
 use crate::json::{items, name, text};
 
 /// Returns each volume from where skep has it now to where Docker had it. `held` has the volumes on each host's disk.
@@ -109,6 +109,38 @@ pub(super) fn written_by(spec: &Value) -> BTreeMap<String, String> {
     written.map(|mount| (clean(text(&mount["Target"])), text(&mount["Source"]).to_owned())).collect()
 }
 
+pub(super) fn written_by_container(container: &Value) -> BTreeMap<String, String> {
+    let source = |mount: &Value| text(&mount[if mount["Type"] == "volume" { "Name" } else { "Source" }]).to_owned();
+    let written = items(&container["Mounts"]).iter().filter(|mount| mount["RW"] == true && !source(mount).is_empty());
+    written.map(|mount| (clean(text(&mount["Destination"])), source(mount))).collect()
+}
+
+/// Like [`stranded_data`], for the list of a host's containers. One may have been made again under its name.
+pub fn stranded_in_containers(host: &HostPlan, containers: &[Value], left: &[String]) -> Vec<String> {
+    let refusals = containers.iter().filter_map(|container| {
+        let name = text(&container["Names"][0]).trim_start_matches('/');
+        Some(moved_paths(name, host.written.get(name)?, written_by_container(container), |new| left.contains(new)))
+    });
+    refusals.flatten().collect()
+}
+
+fn moved_paths(
+    name: &str,
+    before: &BTreeMap<String, String>,
+    now: BTreeMap<String, String>,
+    is_settled: impl Fn(&String) -> bool,
+) -> Vec<String> {
+    let refusal = |(target, source): (String, String)| {
+        let old = before.get(&target).filter(|old| clean(old) != clean(&source))?;
+        let new = Some(source.replace(SLOT_SUFFIX, ".1")).filter(|new| !is_settled(new))?;
+        Some(format!(
+            "{target} of {name} is now in {new}, and Docker would start on the older data in {old}. Stop {name}, and \
+             copy the data there (see `skep volume export`). Then, or to do without it, add --leave-data {new}"
+        ))
+    };
+    now.into_iter().filter_map(refusal).collect()
+}
+
 /// Returns a refusal for each path whose newer data is in a place that does not return, unless that is in `left`.
 pub fn stranded_data(plan: &Plan, services: &[Value], left: &[String]) -> Vec<String> {
     let successors =
@@ -116,18 +148,8 @@ pub fn stranded_data(plan: &Plan, services: &[Value], left: &[String]) -> Vec<St
     let mut refusals = Vec::new();
     for service in services {
         let Some(before) = plan.written.get(name(service)) else { continue };
-        for (target, source) in written_by(&service["Spec"]) {
-            let Some(old) = before.get(&target).filter(|old| clean(old) != clean(&source)) else { continue };
-            let new = source.replace(SLOT_SUFFIX, ".1");
-            if !successors.contains(&new) && !left.contains(&new) {
-                refusals.push(format!(
-                    "{target} of {} is now in {new}, and Docker would start on the older data in {old}. Stop the \
-                     service, and copy the data there (see `skep volume export`). Then, or to do without it, add \
-                     --leave-data {new}",
-                    name(service)
-                ));
-            }
-        }
+        let is_settled = |new: &String| successors.contains(new) || left.contains(new);
+        refusals.extend(moved_paths(name(service), before, written_by(&service["Spec"]), is_settled));
     }
     refusals
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use skep_model::Labels;
 use skep_model::extras::volumes::{is_generated_name, successor};
-use skep_model::path::clean;
 
 use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
 use super::{services, volumes};
@@ -118,6 +117,7 @@ fn add_containers(host: &HostSurvey, position: usize, plan: &mut Plan) {
             remarks.notes.push(format!("The {subject} stays behind, with its copy of the volume {volume}."));
         } else {
             note_data_of_compose(container, own, written);
+            own.written.insert(name(container).to_owned(), super::back::written_by_container(container));
             own.containers.push(name(container).to_owned());
             own.running.extend(volumes::runs(container).then(|| name(container).to_owned()));
         }
@@ -136,13 +136,11 @@ fn note_data_of_compose(
     else {
         return;
     };
-    for mount in items(&container["Mounts"]).iter().filter(|mount| mount["RW"] == true) {
-        let target = text(&mount["Destination"]);
-        let source = if mount["Type"] == "volume" { name(mount) } else { text(&mount["Source"]) };
-        written.entry(format!("{project}_{service}")).or_default().insert(clean(target), source.to_owned());
-        for volume in host.volumes.iter_mut().filter(|volume| volume.name == source && is_generated_name(source)) {
-            volume.successor = successor(&labels, target);
+    for (target, source) in super::back::written_by_container(container) {
+        for volume in host.volumes.iter_mut().filter(|volume| volume.name == source && is_generated_name(&source)) {
+            volume.successor = successor(&labels, &target);
         }
+        written.entry(format!("{project}_{service}")).or_default().insert(target, source);
     }
 }
 

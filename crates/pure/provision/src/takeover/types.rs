@@ -76,6 +76,8 @@ pub struct HostPlan {
     /// Names of the plain containers, oldest first, and of those that run.
     pub containers: Vec<String>,
     pub running: Vec<String>,
+    /// The volume or folder at each writable path, by the plain container.
+    pub written: BTreeMap<String, BTreeMap<String, String>>,
     /// The number of running tasks here, by the service's name.
     pub tasks: BTreeMap<String, usize>,
     /// The room that volumes and images need.

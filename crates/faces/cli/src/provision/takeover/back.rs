@@ -97,6 +97,8 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
     };
     let transfers = takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)?;
     for (position, (host, own)) in run.planned().enumerate() {
+        let containers = host.list("/containers/json?all=1").await.unwrap_or_default();
+        refuse(&takeover::stranded_in_containers(own, &containers, left))?;
         let returns = |volume: &str| {
             transfers
                 .iter()
