@@ -75,6 +75,16 @@ async fn stack_on_line(api: &Api) -> anyhow::Result<String> {
     Ok(format!("/skep/stacks/{}", escaped(&name)))
 }
 
+pub(crate) fn variables() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let list: skep_api::stack::VariableList =
+                api.get(&format!("{}/variables", stack_on_line(&api).await?)).await?;
+            Ok(list.variables.iter().map(|row| plain(&row.name)).collect())
+        })
+    })
+}
+
 pub(crate) fn revisions() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         ask(async |api| {

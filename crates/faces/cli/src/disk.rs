@@ -2,8 +2,8 @@
 
 mod git;
 
-use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 
@@ -15,8 +15,8 @@ use crate::system;
 
 #[derive(Default)]
 pub(crate) struct Disk {
-    /// Standard input can be read only once.
-    input: OnceCell<Result<Vec<u8>, FileError>>,
+    /// Standard input and pipes by their paths. They can be read only once.
+    streams: RefCell<BTreeMap<String, Result<Vec<u8>, FileError>>>,
     checkout: OnceCell<Option<Checkout>>,
 }
 
@@ -42,10 +42,14 @@ fn read_within(reader: &mut dyn Read, limit: u64) -> Result<Vec<u8>, FileError> 
 
 impl Files for Disk {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, FileError> {
-        match path {
-            "-" => self.input.get_or_init(|| read_within(&mut io::stdin(), limit)).clone(),
+        let read = || match path {
+            "-" => read_within(&mut io::stdin(), limit),
             _ => read_within(&mut File::open(system::to_native(path)).map_err(file_error)?, limit),
+        };
+        if path != "-" && !path.starts_with("/dev/") && system::to_native(path).is_file() {
+            return read();
         }
+        self.streams.borrow_mut().entry(path.to_owned()).or_insert_with(read).clone()
     }
 
     fn entry(&self, path: &str) -> Result<Entry, FileError> {

@@ -51,8 +51,8 @@ fn put_command_first(arguments: &mut [OsString]) {
     while let Some(word) = arguments.get(position).and_then(|word| word.to_str()).map(str::to_owned) {
         let flag = word.split('=').next().unwrap_or_default();
         if !FLAGS.split(' ').any(|known| known == flag) {
-            // The flags of a project belong to the command of `skep stack`.
-            let words = if word == "stack"
+            // The flags of a project belong to the command of `skep stack` or `skep env`.
+            let words = if (word == "stack" || word == "env")
                 && arguments.get(position + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"))
             {
                 2

@@ -4,11 +4,11 @@ use clap::Command;
 
 /// A command that is in no group comes last.
 const GROUPS: [(&str, &str); 5] = [
-    ("In a project's folder", "deploy ps logs run exec cp restart stop start pull down"),
+    ("In a project's folder", "deploy ps logs run exec env cp restart stop start pull down new"),
     ("Getting a swarm", "setup takeover login context lab"),
     ("Watching", "top dashboard timeline alert doctor"),
     ("Objects and data", "stack service node secret config volume backup schedule"),
-    ("Access and settings", "account token settings proxy"),
+    ("Access and settings", "account token registry settings proxy"),
 ];
 
 pub(crate) fn grouped(program: Command) -> Command {

@@ -37,10 +37,12 @@ mod pod;
 mod provision;
 mod proxy;
 mod quota;
+mod registry;
 mod schedule;
 mod service;
 mod settings;
 mod stack;
+mod starter;
 mod suggest;
 mod swarm;
 mod swarm_backup;
@@ -90,6 +92,14 @@ pub enum Command {
     Deploy(Box<stack::Deploy>),
     #[command(flatten)]
     Verb(Box<stack::Verb>),
+    /// List and change the stack's variables
+    ///
+    /// They are kept in the swarm, count as lines of .env, and win over the files and the shell of every later deploy.
+    #[command(subcommand)]
+    Env(Box<stack::EnvCommand>),
+    New(starter::New),
+    /// Store the logins of private registries in the swarm
+    Registry(Group<registry::RegistryCommand>),
     /// Plan, list, inspect, roll back and remove stacks
     ///
     /// A stack is a deployed Compose project. Each deploy that changes it makes a revision.
@@ -181,6 +191,9 @@ impl Command {
             Self::Context(command) => command.run().await?,
             Self::Deploy(command) => return command.run().await,
             Self::Verb(verb) => return Box::pin(verb.run()).await,
+            Self::Env(command) => return Box::pin(command.run()).await,
+            Self::New(command) => command.run()?,
+            Self::Registry(group) => registry::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
             Self::Config(group) => return blob::run(&group.daemon, "config", group.command).await,

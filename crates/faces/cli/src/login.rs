@@ -23,7 +23,7 @@ use crate::known_swarms::{self, KnownSwarm, KnownSwarms, parse_name};
 /// Sign in to a swarm, and make it the one that skep's commands talk to
 ///
 /// An account's session lasts as long as one in the dashboard. A job in CI needs no login: it sets SKEP_URL and
-/// SKEP_TOKEN. For a registry, use `docker login`.
+/// SKEP_TOKEN. For a registry, use `skep registry login`.
 #[derive(Args)]
 #[command(after_help = "Examples:
   skep login https://swarm.example.com

@@ -58,7 +58,7 @@ fn addresses(config: &Value) -> impl Iterator<Item = &String> {
     ["auths", "credHelpers"].into_iter().filter_map(|key| config[key].as_object()).flat_map(|entries| entries.keys())
 }
 
-fn domain_of(address: &str) -> &str {
+pub(crate) fn domain_of(address: &str) -> &str {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     match rest.split('/').next().unwrap_or(rest) {
         "index.docker.io" | "registry-1.docker.io" => HUB,

@@ -17,6 +17,7 @@ mod logs;
 mod members;
 mod removal;
 mod seen;
+mod variables;
 mod verbs;
 mod watch;
 pub(crate) mod words;
@@ -36,6 +37,7 @@ use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
 pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
 pub(crate) use self::flags::WaitFlags;
 pub(crate) use self::seen::progress_lines;
+pub(crate) use self::variables::EnvCommand;
 pub(crate) use self::verbs::Verb;
 pub(crate) use self::watch::Watcher;
 use crate::api::{Api, escaped, query};
@@ -52,7 +54,8 @@ pub enum StackCommand {
     Deploy(Box<DeployFlags>),
     /// Print the project with its files merged and its variables put in, as `docker compose config` does
     ///
-    /// It needs no daemon. The output has the values of variables, passwords included.
+    /// It needs no daemon, so it lacks the variables of `skep env`.
+    /// The output has the values of variables, passwords included.
     Config(ConfigFlags),
     /// Show what a deploy would do, and change nothing
     ///

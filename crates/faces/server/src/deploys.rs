@@ -16,6 +16,7 @@ use tokio_util::io::StreamReader;
 use crate::error::{ApiError, Result};
 use crate::remote;
 use crate::routes::image_transfer::body_stream;
+use crate::routes::registries::with_stored_logins;
 use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
@@ -33,6 +34,7 @@ impl Host for ServerState {
         request: ClassicRequest,
     ) -> BoxFuture<'a, Result<Messages, String>> {
         let caller = ImageCaller::new(self, &author.label, &author.caller.role);
+        let request = if node.is_none() { with_stored_logins(self, &author.caller.role, request) } else { request };
         Box::pin(async move {
             match node {
                 None => caller.builder().build(request).await.map_err(|error| error.to_string()),

@@ -31,6 +31,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::automation::routes,
         routes::pods::routes,
         routes::quotas::routes,
+        routes::registries::routes,
         routes::task_commands::routes,
         routes::tasks::routes,
         routes::secrets::routes,

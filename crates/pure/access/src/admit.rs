@@ -12,8 +12,8 @@ use crate::intent::Intent;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, foreign_images, git, join_tokens, networks, nodes,
-    objects, protections, proxy, quotas, rehearsals, resources, restores, rollbacks, services, sessions, settings,
-    stacks, standbys, swarm, templates, undo, volumes, workload_owner,
+    objects, protections, proxy, quotas, registries, rehearsals, resources, restores, rollbacks, services, sessions,
+    settings, stacks, standbys, swarm, templates, undo, volumes, workload_owner,
 };
 use crate::request::Request;
 
@@ -77,6 +77,11 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::RemoveStack { name } => stacks::removal::remove(request, name),
         Intent::Follow { stack, source, commit } => git::follow(request, stack, source, commit),
         Intent::Unfollow { stack } => git::unfollow(request, stack),
+        Intent::StoreVariables { stack, change, author, basis } => {
+            stacks::variables::store(request, stack, change, author, basis)
+        }
+        Intent::StoreLogin(login) => registries::log_in(request, login),
+        Intent::RemoveLogin { stack, registry } => registries::log_out(request, stack, registry),
         Intent::Chore(wish) => stacks::chores::admit(request, wish),
         Intent::RunOnce { stack, wish } => stacks::one_off::create(request, stack, wish),
         Intent::RenewRun { reference, starts } => stacks::one_off::renew(request, reference, *starts),
@@ -152,6 +157,9 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveStack { .. }
         | Intent::Follow { .. }
         | Intent::Unfollow { .. }
+        | Intent::StoreVariables { .. }
+        | Intent::StoreLogin(_)
+        | Intent::RemoveLogin { .. }
         | Intent::Chore(_)
         | Intent::RunOnce { .. }
         | Intent::RenewRun { .. }

@@ -8,12 +8,14 @@ use skep_model::backup::{Target, TargetSlot};
 use skep_model::cluster::ClusterSpec;
 use skep_model::network::NetworkSpec;
 use skep_model::node::{self, NodeSpec};
+use skep_model::registry_login::RegistryLogin;
 use skep_model::resource::{Resource, ResourceKey};
 use skep_model::secret::SecretBytes;
 use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::stack::Origin;
 use skep_model::stack::chores::RunRequest;
 use skep_model::stack::git::GitSource;
+use skep_model::stack::variables::VariableChange;
 use skep_model::stack::wish::StackWish;
 use skep_model::volume::Marker;
 use skep_model::{Labels, ServiceId};
@@ -67,6 +69,11 @@ pub enum Intent {
     /// The stack follows a branch, whose present `commit` the caller has just deployed.
     Follow { stack: String, source: Box<GitSource>, commit: String },
     Unfollow { stack: String },
+    /// Changes a stack's variables, and none of its services.
+    StoreVariables { stack: String, change: Box<VariableChange>, author: String, basis: String },
+    StoreLogin(Box<RegistryLogin>),
+    /// `stack` is empty for a login of the whole swarm.
+    RemoveLogin { stack: String, registry: String },
     Chore(ChoreWish),
     RunOnce { stack: String, wish: Box<RunRequest> },
     /// The client of a one-off run is still there. With `starts`, it has attached.
@@ -181,7 +188,9 @@ pub struct ObjectWrite {
 #[derive(Clone)]
 pub struct Deployment {
     pub wish: StackWish,
-    /// [`Origin::Files`] or [`Origin::Git`].
+    /// Set if only variables change: the same files with the stack's present ones.
+    pub with_old_variables: Option<StackWish>,
+    /// [`Origin::Files`], [`Origin::Git`] or [`Origin::Variables`].
     pub origin: Origin,
     /// Name of the account or token, or `root`.
     pub author: String,
@@ -197,6 +206,10 @@ pub struct Deployment {
     /// Names of the only services that change, with those that they depend on. Empty for all.
     pub services: Vec<String>,
     pub no_deps: bool,
+    /// The named services, or else all, get new tasks even if nothing else changes.
+    pub recreates: bool,
+    /// Replicas by the services' names in the file. They stay as after `docker service scale`.
+    pub scale: BTreeMap<String, u64>,
     pub consent: Consent,
 }
 
@@ -218,6 +231,7 @@ impl Deployment {
     pub fn new(wish: StackWish, author: &str) -> Self {
         Self {
             wish,
+            with_old_variables: None,
             origin: Origin::Files,
             author: author.to_owned(),
             pull: false,
@@ -227,6 +241,8 @@ impl Deployment {
             default_network_options: Labels::new(),
             services: Vec::new(),
             no_deps: false,
+            recreates: false,
+            scale: BTreeMap::new(),
             consent: Consent::default(),
         }
     }

@@ -423,6 +423,11 @@ fn files(task: &Task, context: &Context<'_>) -> Result<Vec<FileMount>, String> {
     let mut out = Vec::new();
     for reference in &container.secrets {
         let (name, file) = (&reference.secret_name, &reference.file);
+        // `skep run -e` and `docker service update --env-add` win over a secret variable.
+        let is_in_spec = |variable| container.env.iter().any(|line| line.split('=').next() == Some(variable));
+        if skep_model::stack::variables::name_at(&file.name).is_some_and(is_in_spec) {
+            continue;
+        }
         let secret = secrets.get(&reference.secret_id).ok_or_else(|| format!("secret {name} not found"))?;
         let data = payload("secret", name, &secret.data, secret.templating.as_deref(), context)?;
         out.push(file_mount("/run/secrets", file, name, data)?);

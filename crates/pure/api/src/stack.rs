@@ -127,3 +127,55 @@ pub struct ChoreReply {
     pub services: Vec<String>,
     pub warnings: Vec<String>,
 }
+
+/// The variables of a stack, which need not exist yet.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VariableList {
+    /// The revision whose files a change starts from; 0 if the swarm has none.
+    pub revision: u64,
+    pub variables: Vec<VariableRow>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VariableRow {
+    pub name: String,
+    /// Null if it is secret, or if it is from a file and no service shows it.
+    pub value: Option<String>,
+    pub secret: bool,
+    /// The file or the shell that it came from; empty for the stack's own.
+    pub origin: String,
+}
+
+/// A stored login of a registry. It has no `Debug`, which would show the password.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LoginRow {
+    /// The registry's host.
+    pub registry: String,
+    /// Empty for the whole swarm.
+    pub stack: String,
+    pub username: String,
+    /// Only in a request.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub password: String,
+}
+
+/// A project to begin with.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TemplateRow {
+    pub name: String,
+    pub description: String,
+    /// Texts by path. Each reply has new passwords.
+    pub files: BTreeMap<String, String>,
+}
+
+/// The answer to whether a domain leads to the swarm.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DomainCheck {
+    pub leads_here: bool,
+    pub summary: String,
+}

@@ -1,9 +1,10 @@
 //! Reads env files: those of a project into its variables, and those of a service into its environment and labels.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::files::Kind;
+use crate::options::Options;
 use crate::problem::Problem;
 use crate::project::Role;
 use crate::reader::{Reader, Text};
@@ -37,9 +38,27 @@ pub(crate) fn read(reader: &mut Reader, files: &[Node], variables: &Variables) -
     Ok(values)
 }
 
-/// Carries out `env_file` and `label_file` of every service.
-pub(crate) fn add_to_services(reader: &mut Reader, variables: &Variables, root: &mut Node) -> Result<(), Problem> {
-    let mut loader = Loader { reader, variables, texts: BTreeMap::new() };
+/// Carries out `env_file` and `label_file` of every service. Returns [`crate::Project::lacks_env_file`].
+pub(crate) fn add_to_services(
+    reader: &mut Reader,
+    variables: &Variables,
+    options: &Options,
+    directory: &str,
+    root: &mut Node,
+) -> Result<bool, Problem> {
+    let named = options.env_files.iter().map(|file| path::join(&options.working_directory, file));
+    let of_project = named.chain([path::join(directory, ".env")]).collect();
+    let of_secrets =
+        root.map("secrets").filter_map(|(_, secret)| secret.text("environment")).map(str::to_owned).collect();
+    let mut loader = Loader {
+        reader,
+        variables,
+        texts: BTreeMap::new(),
+        of_project,
+        lines: &options.env_lines,
+        of_secrets,
+        lacks_file: false,
+    };
     for (_, service) in root.map_mut("services") {
         if let Some(files) = service.remove("env_file") {
             loader.add(service, "environment", &files)?;
@@ -48,7 +67,7 @@ pub(crate) fn add_to_services(reader: &mut Reader, variables: &Variables, root: 
             loader.add(service, "labels", &files)?;
         }
     }
-    Ok(())
+    Ok(loader.lacks_file)
 }
 
 struct Loader<'a, 'r> {
@@ -56,6 +75,12 @@ struct Loader<'a, 'r> {
     variables: &'a Variables<'a>,
     /// Files by path. Many services share one, and it may be a pipe that can be read only once.
     texts: BTreeMap<String, Rc<Text>>,
+    /// Paths of the env files that get all overrides.
+    of_project: Vec<String>,
+    lines: &'a Values,
+    /// Names of the variables that are the contents of secrets.
+    of_secrets: BTreeSet<String>,
+    lacks_file: bool,
 }
 
 impl Loader<'_, '_> {
@@ -64,10 +89,20 @@ impl Loader<'_, '_> {
         let mut own = service.remove(key).unwrap_or_else(|| files.empty_map());
         let mut values = Values::new();
         let mut last = files;
+        let overrides = if key == "environment" { &self.variables.overrides } else { &Values::new() };
+        let mut takes_all = false;
         for file in files.items() {
             let path = file.get("path").unwrap_or(file);
             let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
-            if is_optional && self.reader.kind(&path::clean(&path.printed())).is_none() {
+            let clean = path::clean(&path.printed());
+            let has_overrides =
+                key == "environment" && overrides.len() + self.lines.len() > 0 && self.of_project.contains(&clean);
+            takes_all |= has_overrides;
+            if (is_optional || has_overrides) && self.reader.kind(&clean).is_none() {
+                self.lacks_file |= !is_optional;
+                if has_overrides {
+                    self.add_lines(path, &mut values)?;
+                }
                 continue;
             }
             let text = self.text(path)?;
@@ -85,10 +120,19 @@ impl Loader<'_, '_> {
                 parse(self.reader, &text, &|name| values.get(name).cloned(), &mut labels)?;
                 values.extend(labels);
             }
+            if has_overrides {
+                self.add_lines(path, &mut values)?;
+            }
             last = path;
         }
         // With several files, values point at the key that names them all.
         let at = if files.items().len() == 1 { &last.at } else { files.key_position() };
+        for (name, value) in overrides {
+            if takes_all || values.contains_key(name) {
+                self.reader.spend(1, value.len(), at)?;
+                values.insert(name.clone(), value.clone());
+            }
+        }
         for (name, value) in values {
             if own.get(&name).is_none() {
                 own.insert(&name, Node { is_private: true, ..Node::new(Value::Text(value), at) });
@@ -96,6 +140,16 @@ impl Loader<'_, '_> {
         }
         if own.entries().next().is_some() {
             service.insert(key, own);
+        }
+        Ok(())
+    }
+
+    fn add_lines(&mut self, file: &Node, values: &mut Values) -> Result<(), Problem> {
+        for (name, value) in self.lines {
+            if values.contains_key(name) || !self.of_secrets.contains(name) {
+                self.reader.spend(1, value.len(), &file.at)?;
+                values.insert(name.clone(), value.clone());
+            }
         }
         Ok(())
     }

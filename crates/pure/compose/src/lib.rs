@@ -38,7 +38,7 @@ mod yaml;
 
 pub use document::{read_text, read_yaml};
 pub use files::{Entry, FileError, Files, Kind, MemoryFiles, Tracking, follow_links};
-pub use load::{load, load_variables, project_name};
+pub use load::{load, load_literal_variables, load_variables, project_name};
 pub use options::Options;
 pub use problem::{Position, Problem};
 pub use project::{Project, Role, SourceFile};

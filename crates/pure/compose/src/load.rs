@@ -7,11 +7,11 @@ use crate::files::Files;
 use crate::model::{self, Scope};
 use crate::options::Options;
 use crate::problem::{Position, Problem};
-use crate::project::{Project, with_excerpt};
+use crate::project::{Project, Role, with_excerpt};
 use crate::reader::Reader;
 use crate::tree::Node;
 use crate::variables::Variables;
-use crate::{consistency, discover, env_files, normalize, path, select};
+use crate::{consistency, discover, dotenv, env_files, normalize, path, select};
 
 /// Loads a project as `docker compose config` does, and stops at the first error.
 pub fn load(files: &dyn Files, options: &Options) -> Result<Project, Problem> {
@@ -37,8 +37,23 @@ pub fn load_variables(files: &dyn Files, paths: &[String]) -> Result<BTreeMap<St
     env_files::read(&mut Reader::new(files, "."), &paths, &Variables::new(files))
 }
 
+/// Like [`load_variables`] for one file, but it refuses a value that names a variable. A copy of such a value would not
+/// follow that variable, and would show it even if it is secret.
+pub fn load_literal_variables(files: &dyn Files, path: &str) -> Result<BTreeMap<String, String>, Problem> {
+    let mut reader = Reader::new(files, "/");
+    let text = reader.read(&Node { value: path.into(), ..Node::default() }, Role::Variables)?;
+    let mut values = BTreeMap::new();
+    dotenv::parse(&mut reader, &text, &|_| Some("\0".to_owned()), &mut values)?;
+    let Some((name, _)) = values.iter().find(|(_, value)| value.contains('\0')) else { return Ok(values) };
+    Err(Problem::new(format!(
+        "{name} is made from a variable: move it to `environment` in the Compose file, or put it in single quotes if \
+         its $ is meant as it is"
+    )))
+}
+
 fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
     let mut variables = Variables::new(reader.files);
+    variables.overrides.clone_from(&options.overrides);
     let found = discover::find(reader, options, &mut variables)?;
     let documents = model::read_documents(reader, &found.files)?;
     let name = discover::project_name(reader, options, &variables, &found.directory, &documents)?;
@@ -56,10 +71,10 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
     let profiles = discover::profiles(options, &variables);
     let disabled_services = select::by_profiles(&mut root, &profiles);
     consistency::check(&root, &disabled_services)?;
-    env_files::add_to_services(reader, &variables, &mut root)?;
+    let lacks_env_file = env_files::add_to_services(reader, &variables, options, &found.directory, &mut root)?;
     select::drop_unused_resources(&mut root);
 
     let files = take(&mut reader.sources);
     let warnings = take(&mut reader.warnings).into_iter().map(|warning| with_excerpt(warning, &files)).collect();
-    Ok(Project { name, directory: found.directory, root, profiles, disabled_services, files, warnings })
+    Ok(Project { name, directory: found.directory, root, profiles, disabled_services, files, lacks_env_file, warnings })
 }

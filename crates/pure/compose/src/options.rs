@@ -16,6 +16,11 @@ pub struct Options {
     pub env_files: Vec<String>,
     /// `--project-directory`. Without it: the folder of the first file.
     pub project_directory: Option<String>,
+    /// Variables that win over all others. They count as lines of `.env`, which then need not exist, and replace the
+    /// values that other env files have. Docker Compose has no such option.
+    pub overrides: std::collections::BTreeMap<String, String>,
+    /// Further lines of `.env` for `env_file`. A line that the file lacks is left out if it is the content of a secret.
+    pub env_lines: std::collections::BTreeMap<String, String>,
 }
 
 impl Options {

@@ -27,6 +27,8 @@ pub struct Project {
     pub disabled_services: Vec<String>,
     /// Files that were read, in that order, each once.
     pub files: Vec<SourceFile>,
+    /// A service needs `.env`, and [`crate::Options::overrides`] stand in for it.
+    pub lacks_env_file: bool,
     pub warnings: Vec<Problem>,
 }
 

@@ -11,13 +11,15 @@ pub(crate) struct Variables<'a> {
     /// Variables of the including project, which win over `own`.
     outer: Option<&'a Variables<'a>>,
     own: Values,
+    /// See [`crate::Options::overrides`].
+    pub(crate) overrides: Values,
     /// Value of `COMPOSE_PROJECT_NAME` once the name is decided. It wins over the environment.
     pub(crate) project_name: Option<String>,
 }
 
 impl<'a> Variables<'a> {
     pub(crate) fn new(files: &'a dyn Files) -> Variables<'a> {
-        Variables { files, outer: None, own: Values::new(), project_name: None }
+        Variables { files, outer: None, own: Values::new(), overrides: Values::new(), project_name: None }
     }
 
     /// Returns the variables for a project that this one includes.
@@ -45,6 +47,6 @@ impl<'a> Variables<'a> {
             None if name.is_empty() || name.contains(['=', '\0']) => None,
             None => self.files.variable(name),
         };
-        above.or_else(|| self.own.get(name).cloned())
+        self.overrides.get(name).cloned().or(above).or_else(|| self.own.get(name).cloned())
     }
 }

@@ -19,6 +19,7 @@ pub mod labels;
 pub mod names;
 pub mod path;
 pub mod reference;
+pub mod registry_login;
 pub mod schedule;
 pub mod scheduling;
 pub mod seed;

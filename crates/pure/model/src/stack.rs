@@ -13,6 +13,7 @@ pub mod plan;
 mod revision;
 mod rollout;
 pub mod tree;
+pub mod variables;
 pub mod wish;
 
 use std::collections::BTreeMap;

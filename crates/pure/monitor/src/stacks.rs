@@ -5,6 +5,7 @@ mod detail;
 mod explain;
 mod history;
 pub mod progress;
+mod sites;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use skep_store::View;
 pub use self::detail::detail;
 pub use self::explain::{explain_absent, explain_deploy};
 pub use self::history::{diff, history};
+pub use self::sites::{judge_domain, sites};
 use crate::health::{self, health};
 use crate::services::service_rows;
 

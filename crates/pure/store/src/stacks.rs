@@ -1,10 +1,15 @@
 //! Finds a stack's revisions and services.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_model::reference::Reference;
+use skep_model::registry_login::RegistryLogin;
 use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
+use skep_model::secret::SecretBytes;
 use skep_model::service::Service;
 use skep_model::stack::chores::{OneOffRun, ServiceStop};
+use skep_model::stack::variables::{KeptVariables, Variables};
 use skep_model::stack::{Origin, Outcome, Phase, Revision, Stack};
 use skep_model::{STACK_LABEL, ServiceId};
 
@@ -47,6 +52,46 @@ impl View {
         let has_failed = rollout.is_some_and(|rollout| matches!(rollout.phase, Phase::TakingBack { .. }));
         let is_over = has_failed || stored.spec.is_edited || stored.spec.is_removed;
         self.revision(stack, stored.spec.wanted).filter(|_| stored.spec.is_busy(stored.status) && !is_over)
+    }
+
+    /// Returns the revision whose files and variables count now. Those of one that is rolled back do not.
+    pub fn current_source(&self, stack: &str) -> Option<&Revision> {
+        let stored = self.get::<Stack>(stack)?;
+        let wanted = stored.spec.wanted;
+        let rollout = stored.status.rollout.as_ref().filter(|rollout| rollout.revision == wanted);
+        let is_taken_back = rollout.is_some_and(|rollout| matches!(rollout.phase, Phase::TakingBack { .. }))
+            || stored.status.ended.get(&wanted).is_some_and(|ended| matches!(ended.outcome, Outcome::TakenBack { .. }));
+        if is_taken_back {
+            return self.last_good(stack);
+        }
+        let newest = self.revision(stack, wanted)?;
+        // A change of variables brings no image, so its specs return even if their tasks then fail.
+        let has_failed =
+            stored.status.ended.get(&wanted).is_some_and(|ended| matches!(ended.outcome, Outcome::NotRestored { .. }));
+        let is_undone = has_failed && matches!(newest.origin, Origin::Variables { .. });
+        is_undone.then(|| self.last_good(stack)).flatten().or(Some(newest))
+    }
+
+    /// Like [`View::current_source`], but only if that revision has Compose files.
+    pub fn current_files(&self, stack: &str) -> Option<&Revision> {
+        self.current_source(stack).filter(|revision| !revision.source.files.is_empty())
+    }
+
+    pub fn stack_variables(&self, stack: &str) -> Variables {
+        let kept = || self.get::<KeptVariables>(stack).map(|stored| &stored.spec.variables);
+        self.current_files(stack).map(|revision| &revision.source.variables).or_else(kept).cloned().unwrap_or_default()
+    }
+
+    /// Returns the stored logins by their registries. Those of the stack win over the swarm's.
+    pub fn registry_logins(&self, stack: &str) -> BTreeMap<String, SecretBytes> {
+        let of =
+            |owner| self.all::<RegistryLogin>().map(|stored| stored.spec).filter(move |login| login.stack == owner);
+        of("").chain(of(stack)).map(|login| (login.registry.clone(), login.auth.clone())).collect()
+    }
+
+    pub fn registry_login(&self, stack: &str, image: &Reference) -> Option<SecretBytes> {
+        let find = |owner| self.get::<RegistryLogin>(&RegistryLogin::key(owner, &image.domain));
+        find(stack).or_else(|| find("")).map(|stored| stored.spec.auth.clone())
     }
 
     /// Returns the services with the stack's label.

@@ -6,6 +6,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
+use skep_model::stack::Source;
+use skep_model::stack::variables::Variables;
 use skep_model::stack::wish::ArchiveWish;
 
 use crate::history::History;
@@ -54,6 +56,15 @@ pub struct Bundle {
     /// SHA-256 of a JSON object with more `Files`, in the store of `/skep/contents` that has the stack's name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stored_files: String,
+    /// Variables that count as lines of `.env`, and win over its own: those of `--env-file` in a deploy from git.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub env_file_variables: BTreeMap<String, String>,
+    /// The variables that the stack has in the swarm.
+    #[serde(skip)]
+    pub stack_variables: Variables,
+    /// The source of the stack's present revision.
+    #[serde(skip)]
+    pub earlier_source: Option<Source>,
     /// Set on a client that imports data.
     #[serde(skip)]
     pub(crate) imports: bool,
@@ -129,6 +140,8 @@ impl Bundle {
             profiles: self.profiles.clone().unwrap_or_default(),
             env_files: self.env_files.clone(),
             project_directory: given(&self.project_directory),
+            overrides: crate::variables::overrides(self),
+            env_lines: self.env_file_variables.clone(),
         }
     }
 

@@ -35,25 +35,29 @@ mod reader;
 mod resources;
 mod source;
 mod stack;
+pub mod starters;
 mod steps;
 mod template;
 mod unpacked;
 mod upload;
 mod values;
+mod variables;
 mod volumes_from;
 
 use std::time::Duration;
 
 use skep_compose::{Files, Problem};
+use skep_model::stack::variables::Variables;
 
 pub use crate::build::{Build, Context};
 pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES};
 pub use crate::reader::Confinement;
 use crate::reader::Reader;
-pub use crate::source::hidden_files;
+pub use crate::source::{LocalVariable, hidden_files, local_variables, monitor_of};
 pub use crate::stack::Translation;
 use crate::unpacked::Unpacked;
 pub use crate::upload::{ReadFirst, Upload, UploadPart};
+pub use crate::variables::check_change;
 
 /// The input of [`collect`] beside the files.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +69,7 @@ pub struct Request {
     pub imports: bool,
     /// Set for files that are not the user's own, such as a checkout of git.
     pub confinement: Option<Confinement>,
+    pub stack_variables: Variables,
 }
 
 /// Loads and translates a project, and records all that was read.
@@ -79,6 +84,8 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         project_directory: options.project_directory.unwrap_or_default(),
         no_build: request.no_build,
         imports: request.imports,
+        stack_variables: request.stack_variables.clone(),
+        env_file_variables: request.confinement.as_ref().map(|given| given.variables.clone()).unwrap_or_default(),
         ..Bundle::default()
     };
     let reader = Reader::recording(files, request.confinement.as_ref());

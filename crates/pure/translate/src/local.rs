@@ -139,7 +139,8 @@ impl<'a> LocalFiles<'a> {
             if is_in_swarm || may_be_in_swarm {
                 return Ok(None);
             }
-            let problem = format!("the file {} does not exist", input.shown_path(local.source));
+            let noun = if local.source.is_private { "" } else { "the file " };
+            let problem = format!("{noun}{} does not exist", input.shown_path(local.source));
             let advice = "and Docker would mount an empty folder: create it, or remove the mount";
             return Err(input.refuse(local.source, format!("{problem}, {advice}")));
         }

@@ -1,13 +1,13 @@
 //! A stack's networks, and the names and addresses that its services have on them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use skep_compose::Node;
 use skep_model::network::{BRIDGE, HOST, HOST_NETWORKS, Ipv6Pool, NetworkSpec};
-use skep_model::service::NetworkAttachmentConfig;
+use skep_model::service::{Mode, NetworkAttachmentConfig};
 
 use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string, string_map, strings};
@@ -104,6 +104,41 @@ fn check_external_links(input: &Input<'_>, node: &Node) -> Result<()> {
         input.warn(link, "external_links has no effect: every name on a shared network is found without it");
     }
     Ok(())
+}
+
+/// Gives a service the name of its container under Compose, `PROJECT-SERVICE-1`, if the project has that word. An alias
+/// for every service would replace all running tasks.
+pub(crate) fn add_container_names(input: &Input<'_>, services: &mut [Service<'_>]) {
+    fn collect<'a>(node: &'a Node, words: &mut BTreeSet<&'a str>) {
+        let ends_word = |letter: char| !letter.is_ascii_alphanumeric() && !"_-".contains(letter);
+        words.extend(node.as_str().unwrap_or_default().split(ends_word).filter(|word| word.ends_with("-1")));
+        node.items().iter().chain(node.entries().map(|(_, entry)| entry)).for_each(|inner| collect(inner, words));
+    }
+    let mut words = BTreeSet::new();
+    collect(&input.project.root, &mut words);
+    for service in services {
+        let Some(name) = words.get(format!("{}-{}-1", input.stack(), service.key).as_str()) else { continue };
+        let networks = service.wish.spec.task.networks.iter_mut();
+        for network in networks.filter(|network| !HOST_NETWORKS.contains(&network.target.as_str())) {
+            add_alias(&mut network.aliases, name);
+        }
+    }
+}
+
+/// Services in the host's network find each other at 127.0.0.1 only on one node.
+pub(crate) fn warn_of_split_host(input: &Input<'_>, services: &[Service<'_>]) {
+    const WITH: &str = "skep.place.with";
+    let mut unplaced = services.iter().filter(|service| {
+        let spec = &service.wish.spec;
+        let is_placed =
+            spec.mode == Mode::Global || spec.labels.contains_key(WITH) || spec.task.constraints().next().is_some();
+        !is_placed && spec.networks().iter().any(|network| network.target == HOST)
+    });
+    let Some(first) = unplaced.next().map(|service| service.key) else { return };
+    for Service { key, node, .. } in unplaced {
+        let remedy = format!("If they meet at 127.0.0.1, give {key} the label {WITH}={first}");
+        input.warn(node, format!("{key} and {first} use the host's network, and may run on different nodes. {remedy}"));
+    }
 }
 
 /// Gives each linked service its link's alias, on the networks that both share.

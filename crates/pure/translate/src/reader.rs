@@ -29,6 +29,8 @@ pub(crate) struct Reader<'a> {
     read_files: RefCell<BTreeSet<String>>,
     recorded_bytes: Cell<usize>,
     variables: RefCell<BTreeMap<String, String>>,
+    /// Names of the variables that were asked for, set or not.
+    asked: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Reader<'a> {
@@ -40,6 +42,7 @@ impl<'a> Reader<'a> {
             read_files: RefCell::default(),
             recorded_bytes: Cell::new(0),
             variables: RefCell::default(),
+            asked: RefCell::default(),
         }
     }
 
@@ -55,6 +58,10 @@ impl<'a> Reader<'a> {
     /// Returns the variables that were asked for and are set.
     pub(crate) fn variables(&self) -> BTreeMap<String, String> {
         self.variables.borrow().clone()
+    }
+
+    pub(crate) fn was_asked(&self, name: &str) -> bool {
+        self.asked.borrow().contains(name)
     }
 
     pub(crate) fn into_entries(self) -> BTreeMap<String, BundleFile> {
@@ -197,6 +204,7 @@ impl Files for Reader<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
+        self.asked.borrow_mut().insert(name.to_owned());
         let value = match self.confinement {
             Some(confinement) => confinement.variables.get(name).cloned(),
             None => self.files.variable(name),

@@ -4,17 +4,19 @@
 //! already, so it only says where.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_compose::{Files, Node, Problem, Project, Role, limits, path};
+use skep_compose::{Files, MemoryFiles, Node, Problem, Project, Role, limits, load_variables, path};
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::{Archive, Entry, FileTree};
 use skep_model::stack::tree::{Tree, TreeWish};
 use skep_model::stack::wish::ArchiveWish;
 use skep_model::stack::{Origin, Revision, Source};
+use skep_model::task::ContainerSpec;
 use skep_model::{ConfigId, SecretId};
 
 use crate::bundle::{Bundle, BundleFile};
@@ -32,6 +34,9 @@ struct Private {
     /// [`recipe`] of each service that has a built image.
     recipes: BTreeMap<String, String>,
     trees: Vec<Tree>,
+    /// `--monitor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    monitor: Option<Duration>,
 }
 
 /// A file or folder that the translation read.
@@ -70,11 +75,13 @@ pub(crate) fn encode(
     given: &Bundle,
     mut kept: Vec<Kept>,
     trees: &[TreeWish],
+    monitor: Option<Duration>,
 ) -> Result<Source, Problem> {
     let mut bundle = Bundle {
         name: project.name.clone(),
         folder: given.folder.clone(),
         variables: reader.variables(),
+        env_file_variables: given.env_file_variables.clone(),
         compose_files: given.compose_files.clone(),
         env_files: given.env_files.clone(),
         project_directory: given.project_directory.clone(),
@@ -95,9 +102,14 @@ pub(crate) fn encode(
     let built = project.services().filter(|(key, _)| given.images.contains_key(*key));
     let recipes = built.filter_map(|(key, service)| Some((key.to_owned(), recipe(service.get("build")?)))).collect();
     let trees = trees.iter().map(|wish| wish.tree.clone()).collect();
-    let private = Private { bundle, kept, recipes, trees };
+    let private = Private { bundle, kept, recipes, trees, monitor };
     let private = serde_json::to_vec(&private).map_err(|error| Problem::new(error.to_string()))?;
-    Ok(Source { files, profiles: project.profiles.clone(), private: SecretBytes(private) })
+    Ok(Source {
+        files,
+        profiles: project.profiles.clone(),
+        private: SecretBytes(private),
+        variables: given.stack_variables.clone(),
+    })
 }
 
 /// Returns a digest of a `build` section. An edit that changes it cannot keep the image.
@@ -130,6 +142,73 @@ pub fn hidden_files(source: &Source) -> Vec<String> {
     paths
 }
 
+/// Returns the monitor period with which a revision was deployed, if it replaced that of its files.
+pub fn monitor_of(source: &Source) -> Option<Duration> {
+    decode(source).ok()?.monitor
+}
+
+/// A variable that came with a deploy.
+#[derive(Default)]
+pub struct LocalVariable {
+    pub value: String,
+    /// The path of its file, or other words for its place.
+    pub origin: String,
+    pub(crate) is_from_file: bool,
+    /// Another env file with another value.
+    pub(crate) differs_in: Option<String>,
+}
+
+impl LocalVariable {
+    /// Whether every role can read the value on a service anyway. Otherwise it is as private as its file.
+    pub fn is_public(&self, name: &str, revision: &Revision) -> bool {
+        let line = format!("{name}={}", self.value);
+        let mut containers = revision.content.services.values().flat_map(|entry| entry.spec.task.containers());
+        containers.any(|container| container.env.contains(&line))
+    }
+}
+
+/// Returns the variables of a revision's env files, and those that it took from the client's environment.
+pub fn local_variables(source: &Source) -> BTreeMap<String, LocalVariable> {
+    const PATH: &str = "/variables";
+    let Private { bundle, kept, .. } = decode(source).unwrap_or_default();
+    let mut all = BTreeMap::new();
+    let is_env_file =
+        |key: &str| !kept.iter().any(|file| file.place == Place::Source && file.path == bundle.path_of(key));
+    for (key, file) in bundle.files.iter().filter(|(key, _)| is_env_file(key)) {
+        let files = MemoryFiles::new().with_file(PATH, file.bytes().unwrap_or_default());
+        let of_stack = source.variables.iter().map(|(name, variable)| (name, &variable.value));
+        let files = bundle
+            .variables
+            .iter()
+            .chain(of_stack)
+            .fold(files, |files, (name, value)| files.with_variable(name, value));
+        for (name, value) in load_variables(&files, &[PATH.to_owned()]).unwrap_or_default() {
+            let first = all.entry(name).or_insert_with(|| LocalVariable {
+                value: value.clone(),
+                origin: key.clone(),
+                is_from_file: true,
+                differs_in: None,
+            });
+            if first.value != value {
+                first.differs_in = Some(key.clone());
+            }
+        }
+    }
+    for (values, origin, is_from_file) in
+        [(&bundle.env_file_variables, "--env-file", true), (&bundle.variables, "the shell", false)]
+    {
+        for (name, value) in values {
+            let local = all.entry(name.clone()).or_default();
+            if local.origin.is_empty() || local.value != *value {
+                (local.value, local.origin) = (value.clone(), origin.to_owned());
+                local.is_from_file |= is_from_file;
+            }
+        }
+    }
+    all.retain(|name, _| !name.starts_with("COMPOSE_"));
+    all
+}
+
 /// Returns the writable trees of a revision. One of 0.2.0 has only their paths, among its mounted files.
 fn trees_of(revision: &Revision) -> Vec<Tree> {
     let Private { kept, trees, .. } = decode(&revision.source).unwrap_or_default();
@@ -145,6 +224,15 @@ fn trees_of(revision: &Revision) -> Vec<Tree> {
         Some(Tree { volume: mount.source.clone(), path: file.path, relative, untracked, ..Tree::default() })
     };
     kept.into_iter().filter(|file| file.place == Place::Mount).filter_map(tree).collect()
+}
+
+/// Finds the container of a Compose service by its full name. It may run in the tasks of another.
+fn container_of<'a>(revision: &'a Revision, name: &str) -> Option<&'a ContainerSpec> {
+    let services = &revision.content.services;
+    services.get(name).map(|service| &service.spec.task.container).or_else(|| {
+        let short_name = name.strip_prefix(&revision.stack)?.strip_prefix('_')?;
+        services.values().find_map(|service| service.spec.task.member(short_name)).map(|member| &member.container)
+    })
 }
 
 impl Bundle {
@@ -176,7 +264,10 @@ impl Bundle {
         let listed = std::mem::take(&mut self.compose_files).into_iter();
         self.compose_files = listed.filter(|file| !left_out.contains(&self.path_of(file))).collect();
         self.profiles.get_or_insert_with(|| revision.source.profiles.clone());
-        let containers = || revision.content.services.values().map(|service| &service.spec.task.container);
+        // A job keeps the old version of a secret that was rotated, so jobs come last.
+        let mut specs = Vec::from_iter(revision.content.services.values().map(|service| &service.spec));
+        specs.sort_by_key(|spec| spec.mode.is_job());
+        let containers = || specs.iter().flat_map(|spec| spec.task.containers());
         // Inner paths come first, because the tree of an outer one has only empty folders in their place.
         for file in &kept {
             let key = self.key_of(&file.path);
@@ -195,11 +286,11 @@ impl Bundle {
                     used.find(|used| used.config_name == file.name).and_then(|used| config(&used.config_id))
                 }
                 Place::Mount => {
-                    let service = revision.content.services.get(&file.name).ok_or_else(lost)?;
-                    let mut shipped = service.spec.task.container.shipped.iter();
+                    let container = container_of(revision, &file.name).ok_or_else(lost)?;
+                    let mut shipped = container.shipped.iter();
                     let files = shipped.find(|files| files.target == file.target);
                     // A volume that has only data needs no seed.
-                    if files.is_none() && service.spec.task.mounts().any(|mount| mount.target == file.target) {
+                    if files.is_none() && container.mounts.iter().any(|mount| mount.target == file.target) {
                         continue;
                     }
                     match &files.ok_or_else(lost)?.archive {
@@ -242,7 +333,11 @@ impl Bundle {
                 own.clone_from(old);
             }
         }
-        for (own, old) in [(&mut self.variables, &base.variables), (&mut self.images, &base.images)] {
+        for (own, old) in [
+            (&mut self.variables, &base.variables),
+            (&mut self.images, &base.images),
+            (&mut self.env_file_variables, &base.env_file_variables),
+        ] {
             let given: BTreeMap<String, String> = std::mem::replace(own, old.clone());
             own.extend(given);
         }

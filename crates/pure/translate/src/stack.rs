@@ -17,7 +17,7 @@ use crate::reader::Reader;
 use crate::values::scalar;
 use crate::{
     blobs, container, homes, hooks, host, keys, lifecycle, mounts, names, networks, pods, ports, resources, source,
-    steps, volumes_from,
+    steps, variables, volumes_from,
 };
 
 /// Shorter values of variables are not hidden in the model's messages, in which they would match by chance.
@@ -57,6 +57,8 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let input = Input { project: &project, reader, bundle, warnings, kept: RefCell::default() };
     check_project(&input)?;
     keys::check(&input)?;
+    variables::check_missing_file(&input)?;
+    variables::check_places(&input)?;
 
     let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
     let local = LocalFiles::read(&input)?;
@@ -64,8 +66,10 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let shipped = local.shipped();
     let withheld;
     (wish.trees, withheld) = local.finish();
-    let images = build::assign_images(&input, &mut services)?;
+    let mut images = build::assign_images(&input, &mut services)?;
     networks::add_links(&input, &mut services)?;
+    networks::add_container_names(&input, &mut services);
+    networks::warn_of_split_host(&input, &services);
     wish.networks = networks::of_stack(&input, &services)?;
     wish.external_volumes = mounts::external_volumes(&input);
     ports::publish(&input, &mut services)?;
@@ -82,7 +86,9 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
             return Err(input.refuse_key(service.node, format!("two services would be named {name}: rename one")));
         }
     }
-    wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees)?;
+    variables::reveal(&input, &mut wish, &mut images.builds)?;
+    wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees, monitor)?;
+    variables::warn(&input, &wish.source);
     let files = project.files.iter().map(|file| file.name.clone()).collect();
     Ok(Translation { wish, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
 }

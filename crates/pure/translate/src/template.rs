@@ -36,6 +36,11 @@ pub(crate) fn escape(text: &str) -> String {
     escaped + rest
 }
 
+/// Returns the template that gives exactly `text`.
+pub(crate) fn literal(text: &str) -> String {
+    text.replace("{{", BRACES)
+}
+
 /// Whether a text that [`escape`] returned differs between tasks.
 pub(crate) fn has_action(escaped: &str) -> bool {
     escaped.replace(BRACES, "").contains("{{")

@@ -74,6 +74,6 @@ impl Files for Unpacked<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        self.bundle.variables.get(name).cloned()
+        self.bundle.variables.get(name).or_else(|| self.bundle.env_file_variables.get(name)).cloned()
     }
 }

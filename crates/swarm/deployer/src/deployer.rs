@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_access::git::check_wish;
@@ -97,7 +98,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-fn refused(problem: Problem) -> NodeError {
+pub(crate) fn refused(problem: Problem) -> NodeError {
     NodeError::BadRequest(problem.to_string())
 }
 
@@ -141,19 +142,8 @@ impl Deployer {
         let view = self.node.view()?;
         let monitor = options.monitor;
         let loaded = blocking(move || {
-            if let Some(number) = base {
-                let gone = || NodeError::BadRequest(format!("the stack {} has no revision {number}", bundle.name));
-                let revision = view.revision(&bundle.name, number).ok_or_else(gone)?;
-                let secret = |id: &_| view.secret(id).map(|secret| secret.data.clone());
-                let config = |id: &_| view.config(id).map(|config| config.data.clone());
-                if let Err(problem) = bundle.complete_from(revision, &secret, &config) {
-                    return Ok(Err(problem));
-                }
-            }
-            let stack = bundle.name.clone();
-            let last_good = view.last_good(&stack).map_or(0, |revision| revision.number);
-            bundle.set_history(volume_names(&view), &view.revisions(&stack), last_good);
-            Ok(skep_translate::translate(&bundle, monitor))
+            bundle.stack_variables = view.stack_variables(&bundle.name);
+            load_on(&view, bundle, base, monitor)
         });
         loaded.await
     }
@@ -209,14 +199,14 @@ impl Deployer {
         wish: &GitWish,
         mut registries: Vec<String>,
     ) -> Result<Vec<String>, NodeError> {
-        self.node.view()?;
+        let view = self.node.view()?;
         let remote = self.remote(author, stack, wish).await?;
         let head = remote.head().await?;
         let _turn = self.turn(stack).await;
         let _permit = self.fetches.acquire().await;
         let (commit, stack, wish) = (Commit::fetch(remote, &head).await?, stack.to_owned(), wish.clone());
         blocking(move || {
-            let (_, translation) = collect(&commit, stack, &wish).map_err(refused)?;
+            let (_, translation) = collect(&view, &commit, stack, &wish).map_err(refused)?;
             let images = translation.wish.services.values().flat_map(|service| service.spec.task.named_images());
             let pulled = BTreeSet::from_iter(images.filter_map(|image| Some(image.parse::<Reference>().ok()?.domain)));
             let is_base = |registry: &str, build: &skep_translate::Build| {
@@ -265,7 +255,8 @@ impl Deployer {
             Arc::new(Commit::fetch(remote, head).await?)
         };
         let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
-        let collected = blocking(move || collect(&files, name, &asked)).await;
+        let view = self.node.view()?;
+        let collected = blocking(move || collect(&view, &files, name, &asked)).await;
         let (mut bundle, translation) = collected.map_err(refused)?;
         let mut warnings = Vec::new();
         if purpose == Purpose::Deploy {
@@ -295,9 +286,33 @@ impl Deployer {
     }
 }
 
+/// Does the work of [`Deployer::load`], with the variables that the bundle has. Blocks.
+pub(crate) fn load_on(
+    view: &View,
+    mut bundle: Bundle,
+    base: Option<u64>,
+    monitor: Option<Duration>,
+) -> Result<Result<Translation, Problem>, NodeError> {
+    if let Some(number) = base {
+        let gone = || NodeError::BadRequest(format!("the stack {} has no revision {number}", bundle.name));
+        let revision = view.revision(&bundle.name, number).ok_or_else(gone)?;
+        let secret = |id: &_| view.secret(id).map(|secret| secret.data.clone());
+        let config = |id: &_| view.config(id).map(|config| config.data.clone());
+        if let Err(problem) = bundle.complete_from(revision, &secret, &config) {
+            return Ok(Err(problem));
+        }
+    }
+    let stack = bundle.name.clone();
+    bundle.earlier_source = view.current_files(&stack).map(|revision| revision.source.clone());
+    let last_good = view.last_good(&stack).map_or(0, |revision| revision.number);
+    bundle.set_history(volume_names(view), &view.revisions(&stack), last_good);
+    Ok(skep_translate::translate(&bundle, monitor))
+}
+
 /// Loads the project at the wish's path. It gets no variable of the daemon, and no file outside the commit. Blocks.
-fn collect(commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Translation), Problem> {
+fn collect(view: &View, commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Translation), Problem> {
     let (working_directory, files) = commit.project(&wish.address.path).map_err(Problem::new)?;
+    let stack_variables = view.stack_variables(&stack);
     let options = skep_compose::Options {
         working_directory,
         files,
@@ -307,5 +322,5 @@ fn collect(commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Tr
     };
     let variables = load_variables(&MemoryFiles::new().with_file(ENV_FILE, &wish.env_file.0), &[ENV_FILE.to_owned()])?;
     let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
-    skep_translate::collect(commit, &Request { options, confinement, ..Request::default() })
+    skep_translate::collect(commit, &Request { options, confinement, stack_variables, ..Request::default() })
 }

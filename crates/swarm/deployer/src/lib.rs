@@ -20,6 +20,7 @@ mod deployer;
 mod follow;
 mod git;
 mod image_updates;
+mod variables;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;

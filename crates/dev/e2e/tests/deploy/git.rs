@@ -298,3 +298,23 @@ fn a_deploy_from_git_asks_only_for_the_logins_that_its_images_need() {
     shell.says(&plan, "web");
     assert_eq!(shell.sh("cat asked").ok(), "used.test");
 }
+
+#[test]
+fn given_and_stored_variables_reach_the_env_file_of_every_commit() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project =
+        Project::new(&shell, "shop", &format!("{COMPOSE}    env_file: .env\n    volumes: ['./uploads:/uploads']"));
+    project.write(".env", "PASSWORD=changeme\nLEVEL=info\n");
+    project.write("uploads/a", "first");
+    commit(&project, "First");
+    let url = serve(&project);
+    project.exits(
+        0,
+        &format!("echo PASSWORD=real | {DEPLOY} -p shop --git {url}#main --watch --interval 1s --env-file -"),
+    );
+    project.exits(0, "skep env set LEVEL=debug; rm .env");
+    project.edit("compose.yaml", "version 1", "version 2");
+    has(&tried(&project, &commit(&project, "Second")), &[r#""Revision":3"#]);
+    shell.says(&api("/skep/stacks/shop/progress?revision=3"), r#""ExitCode":0"#);
+    assert_eq!(project.inside("web", "echo $PASSWORD $LEVEL"), "real debug");
+}

@@ -48,3 +48,52 @@ fn private_images_are_run_and_mounted_and_keep_their_pins_until_a_pull() {
     project.write("compose.override.yaml", "services: {model: {build: ., image: 'node1:5000/model'}}");
     has(&project.exits(1, &deploy), &["compose.yaml:7", "an image that the project builds cannot be mounted"]);
 }
+
+#[test]
+fn a_stored_login_serves_the_deploys_and_builds_of_its_stack_or_of_the_swarm() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "0", "--", "--insecure-registry", "node1:5000"]);
+    let Some(mut shell) = Shell::of(lab) else { return };
+    let _registry = Registry::start_private(&shell.lab);
+    shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());
+    shell.lab.docker_with_input(1, &["import", "-", "node1:5000/app"], &busybox_tar()).ok();
+    shell
+        .sh("set -- node1:5000; docker login -u bee -p honey $1; docker push $1/app; docker rmi $1/app; rm config.json")
+        .ok();
+    let shop =
+        Project::new(&shell, "shop", "services: {app: {image: 'node1:5000/app', init: true, command: sleep 1d}}");
+    let login = "skep registry login node1:5000 -u bee --password-stdin";
+    has(&shop.exits(1, &format!("echo wrong | {login}")), &["was not stored"]);
+    shop.exits(0, &format!("echo honey | {login} --stack blog"));
+    has(&shop.deploy(1), &["skep registry login"]);
+    let blog = Project::new(&shell, "blog", "services: {app: {build: ., init: true, command: sleep 1d}}");
+    blog.write("Dockerfile", "FROM node1:5000/app\nENV A=1");
+    blog.deploy(0);
+    shop.exits(
+        0,
+        &format!("echo honey | {login}; {DEPLOY}; docker service create -d --name plain node1:5000/app sleep 1d"),
+    );
+    has(&shop.exits(0, "skep registry logout node1:5000"), &["keep the login", "shop_app", "plain"]);
+    assert_eq!(shop.sh("skep registry ls --format '{{.Stack}} {{.Username}}'").ok(), "blog bee");
+}
+
+#[test]
+fn a_rebuilt_image_is_mentioned_and_an_image_or_container_can_be_named_as_under_compose() {
+    let Some(shell) = super::project::swarm(1, 1) else { return };
+    let compose = "services:
+  app:
+    image: $IMAGE
+    init: true
+    command: sleep 1d
+    environment: [PEER=shop-app-1]
+    volumes: [{type: bind, source: ./export, target: /export}]
+    deploy: {placement: {constraints: [node.role==worker]}}";
+    let shop = Project::new(&shell, "shop", compose);
+    let release = |number: u8| {
+        shop.write("Dockerfile", &format!("FROM busybox\nENV RELEASE={number}"));
+        shop.exits(0, &format!("docker build -qt own .; IMAGE=own {DEPLOY}"))
+    };
+    release(1);
+    has(&release(2), &["the manager has a newer own: --pull"]);
+    shop.exits(0, &format!("IMAGE=$(docker images -q --no-trunc own) {DEPLOY}"));
+    assert_eq!(shop.inside("app", "ping -qc1 $PEER >/export/answer && echo $RELEASE"), "2");
+}

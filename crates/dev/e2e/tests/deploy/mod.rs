@@ -12,5 +12,7 @@ mod releases;
 mod settings;
 mod slow;
 mod storage;
+mod templates;
+mod variables;
 mod verbs;
 mod verbs_with_compose;

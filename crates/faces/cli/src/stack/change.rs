@@ -78,6 +78,11 @@ impl Change {
             !is_old || self.parameters.iter().all(|(name, _)| *name != "service"),
             "the manager runs skep 0.2.0, which would deploy all services: upgrade the swarm first"
         );
+        if let Some((flag, _)) =
+            self.parameters.iter().find(|(name, _)| is_old && ["scale", "force-recreate"].contains(name))
+        {
+            anyhow::bail!("the manager runs skep 0.2.0, which has no --{flag}: upgrade the swarm first");
+        }
         if !self.local_data.is_empty() && is_old {
             anyhow::bail!(
                 "nothing was deployed, because the manager runs skep 0.2.0, which cannot tell that {} is data: \

@@ -156,6 +156,8 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.pull.then(|| ("pull", "1".to_owned())));
     parameters.extend(input.replace_files.iter().map(|path| ("replace-files", path.clone())));
     parameters.extend(input.leave.parameters());
+    parameters.extend(input.force_recreate.then(|| ("force-recreate", "1".to_owned())));
+    parameters.extend(input.scale.iter().map(|count| ("scale", count.clone())));
     parameters.extend(input.services.iter().map(|name| ("service", name.clone())));
     parameters.extend(input.no_deps.then(|| ("no-deps", "1".to_owned())));
     if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
@@ -177,8 +179,12 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         });
     }
     let mut request =
-        Request { options: input.project.options()?, no_build: input.no_build, imports: true, confinement: None };
+        Request { options: input.project.options()?, no_build: input.no_build, imports: true, ..Request::default() };
     let disk = Disk::default();
+    // The whole load has the better message for a project without a name.
+    if let Ok(stack) = skep_compose::project_name(&disk, &request.options) {
+        request.stack_variables = super::variables::of_stack(api, &stack).await?;
+    }
     let (mut bundle, mut translation) = skep_translate::collect(&disk, &request)?;
     let mut remarks = Vec::new();
     if request.options.profiles.is_empty() && disk.variable("COMPOSE_PROFILES").is_none() {

@@ -44,6 +44,7 @@ impl ProjectFlags {
             profiles: self.profiles.clone(),
             env_files: self.env_files.iter().map(|path| to_slashes(path)).collect(),
             project_directory: self.project_directory.as_deref().map(to_slashes),
+            ..Options::default()
         })
     }
 }
@@ -57,6 +58,12 @@ pub(super) struct InputFlags {
     /// Leave the services that the named ones depend on as they are
     #[arg(long, requires = "services")]
     pub(super) no_deps: bool,
+    /// Replace the tasks even if nothing has changed
+    #[arg(long)]
+    pub(super) force_recreate: bool,
+    /// Run this many replicas of a service, until its file changes their number
+    #[arg(long, value_name = "SERVICE=NUMBER")]
+    pub(super) scale: Vec<String>,
     /// Look up the tags of all images again, also of base images in builds
     #[arg(long)]
     pub(super) pull: bool,

@@ -14,7 +14,8 @@ pub(super) fn confirm(stacks: &str, is_forced: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     consent::explain(&[
-        format!("This removes the services, networks, secrets, configs and history of {stacks}. Volumes stay."),
+        format!("This removes the services, networks, secrets, configs and history of {stacks}."),
+        "The volumes and the variables of `skep env` stay.".to_owned(),
         "`skep stop` would keep everything.".to_owned(),
     ]);
     consent::ask()

@@ -86,11 +86,14 @@ impl Verb {
 }
 
 impl<T: Args> OnStack<T> {
-    fn announced(self) -> anyhow::Result<Self> {
+    pub(super) fn announced(self) -> anyhow::Result<Self> {
         self.daemon.announce().and(Ok(self))
     }
 
-    async fn perform<R>(self, work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>) -> anyhow::Result<R> {
+    pub(super) async fn perform<R>(
+        self,
+        work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>,
+    ) -> anyhow::Result<R> {
         let stack = self.choice.name()?;
         let (api, _connection) = Api::signed_in(&self.daemon).await?;
         let result = Box::pin(work(&api, &stack, self.flags)).await;

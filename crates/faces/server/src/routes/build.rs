@@ -45,7 +45,9 @@ async fn build(
     let context = body_stream(request.into_body());
     let log = query.get("t").into_iter().flatten().find_map(|image| state.node().happenings().build_of(image));
     let mut log = log.filter(|log| door.caller().role.may_change(&log.stack));
-    let lines = caller.builder().build(ClassicRequest { query, logins, secrets, context }).await?;
+    let build = ClassicRequest { query, logins, secrets, context };
+    let lines =
+        caller.builder().build(super::registries::with_stored_logins(&state, &door.caller().role, build)).await?;
     let lines = lines.inspect(move |message| log.iter_mut().for_each(|log| log.add(message)));
     Ok(streamed("application/json", lines.map(|value| line(&value)), state.stop()))
 }

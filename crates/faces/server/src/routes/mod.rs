@@ -32,6 +32,7 @@ pub(crate) mod pods;
 pub(crate) mod protection;
 pub(crate) mod proxy;
 pub(crate) mod quotas;
+pub(crate) mod registries;
 pub(crate) mod search;
 pub(crate) mod secrets;
 pub(crate) mod services;

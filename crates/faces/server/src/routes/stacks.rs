@@ -4,6 +4,8 @@ mod chores;
 mod deploy;
 mod git;
 pub(super) mod progress;
+mod sites;
+mod variables;
 
 use std::time::Duration;
 
@@ -12,12 +14,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::git::may_deploy;
 use skep_access::rollback_target;
-use skep_api::stack::{RevisionFiles, StackDiff};
+use skep_api::stack::{RevisionFiles, StackDiff, TemplateRow};
 use skep_model::overview::{RevisionRow, StackDetail, StackRow};
 use skep_model::stack::Stack;
 use skep_monitor::stacks;
 use skep_os::clock::now;
 use skep_store::View;
+use skep_translate::starters::{self, Starter};
 
 use crate::door::Door;
 use crate::error::{ApiError, Result};
@@ -30,6 +33,9 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_mins(10);
 
 pub(crate) fn routes() -> Vec<Route> {
     let own = vec![
+        get("/skep/templates", Need::AnyStack, templates)
+            .unaudited()
+            .manual(doc("Lists projects to begin with.").returns::<Vec<TemplateRow>>()),
         get("/skep/stacks", Need::Read, list)
             .manual(doc("Lists the stacks, also those of `docker stack deploy`.").returns::<Vec<StackRow>>()),
         get("/skep/stacks/{name}", Need::Read, inspect)
@@ -53,7 +59,10 @@ pub(crate) fn routes() -> Vec<Route> {
                 .returns::<RevisionFiles>(),
         ),
     ];
-    [own, deploy::routes(), chores::routes(), progress::routes(), git::routes()].into_iter().flatten().collect()
+    [own, deploy::routes(), chores::routes(), progress::routes(), git::routes(), sites::routes(), variables::routes()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn no_stack(name: &str) -> ApiError {
@@ -76,6 +85,15 @@ fn asked_revision(view: &View, name: &str, query: &Params) -> Result<u64> {
         true => ApiError::not_found(format!("stack {name} has no revisions: `skep deploy` has never deployed it")),
         false => no_stack(name),
     })
+}
+
+async fn templates() -> Json<Vec<TemplateRow>> {
+    let row = |starter: &Starter| TemplateRow {
+        name: starter.name.to_owned(),
+        description: starter.description().to_owned(),
+        files: starter.files("", rand::random),
+    };
+    Json(starters::ALL.iter().map(row).collect())
 }
 
 async fn list(State(state): State<ServerState>) -> Result<Json<Vec<StackRow>>> {

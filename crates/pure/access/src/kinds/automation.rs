@@ -75,6 +75,16 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec, now: Timestamp) -> Vec<S
     if is_scaled(spec) && present.is_some_and(|present| is_scaled(present) && present.mode != spec.mode) {
         warnings.push(format!("the replicas count only without the label {}; change its bounds instead", scale::LABEL));
     }
+    if let Some(target) = view.policy::<Scale>(spec).and_then(|scale| scale.cpu) {
+        let cores = view.nodes().map(|node| node.description.nano_cpus).max().unwrap_or(0) as f64 / 1e9;
+        if cores > 0.0 && target > cores {
+            warnings.push(format!(
+                "{} counts cores, and no node has {target}, so it never adds a task: for {target}% write {}",
+                scale::CPU_LABEL,
+                target / 100.0
+            ));
+        }
+    }
     let reserved = spec.task.reserved();
     let has_priority = view.policy::<PlacementRules>(spec).is_some_and(|rules| rules.priority != 0);
     if has_priority && reserved.nano_cpus == 0 && reserved.memory_bytes == 0 {

@@ -20,6 +20,7 @@ pub(crate) mod pods;
 pub(crate) mod protections;
 pub(crate) mod proxy;
 pub(crate) mod quotas;
+pub(crate) mod registries;
 pub(crate) mod rehearsals;
 pub(crate) mod resources;
 pub(crate) mod restores;

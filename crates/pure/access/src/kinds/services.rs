@@ -35,6 +35,7 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     }
     request.authorize(|operator| operator.owns(&spec.labels))?;
     pods::compile(request.view, &mut spec, None)?;
+    super::registries::add_login(request.view, &mut spec);
     request.authorize(|operator| {
         operator.confine_volumes(&mut spec, None);
         operator.may_run(&spec, None)?;
@@ -75,7 +76,7 @@ pub(crate) fn update(
     automation::keep_mode(request.view, &mut spec, service);
     carry_over(&mut spec, present, &|name| Some(request.view.find_network(name).ok()?.id.to_string()));
     pods::compile(request.view, &mut spec, Some(present))?;
-    if spec.task.container.pull_auth.is_none() {
+    if spec.task.container.pull_auth.is_none() && !super::registries::replace_login(request.view, &mut spec, present) {
         inherit_credentials(request, &mut spec, service, credentials)?;
     }
     request.authorize(|operator| {

@@ -74,6 +74,7 @@ impl Case {
             profiles: values("--profile"),
             env_files: values("--env-file"),
             project_directory: values("--project-directory").pop(),
+            ..Options::default()
         }
     }
 

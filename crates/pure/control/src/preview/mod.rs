@@ -7,6 +7,7 @@ mod rehearsal;
 
 use skep_model::service::ServiceSpec;
 use skep_model::stack::plan::{DataPlan, PlannedAction, ServicePlan, StackPlan};
+use skep_model::stack::variables;
 use skep_model::stack::{Content, Origin, Revision, Stack};
 use skep_model::volume::Volume;
 use skep_model::{Labels, STACK_LABEL, Timestamp};
@@ -129,6 +130,9 @@ fn other_objects(before: &View, after: &View, wanted: &Revision) -> Vec<String> 
         Vec::from_iter(networks.map(|network| format!("The network {} is created.", network.spec.name)));
     sentences.extend(secrets.map(|secret| format!("The secret {} is created.", secret.numbered_name())));
     sentences.extend(configs.map(|config| format!("The config {} is created.", config.numbered_name())));
+    let (old, new) = (before.stack_variables(&wanted.stack), after.stack_variables(&wanted.stack));
+    let changed = variables::differences(&old, &new);
+    sentences.extend(changed.iter().map(|(name, verb)| format!("The stack's variable {name} is {verb}.")));
     let earlier = after.revisions(&wanted.stack);
     for network in after.networks().filter(|network| is_own(&network.spec.labels)) {
         let has_it = |revision: &Revision| revision.content.networks.contains_key(&network.id);

@@ -19,11 +19,13 @@ use crate::kubernetes::rbac::{AccountKey, RoleBinding, RuleSet};
 use crate::kubernetes::services::{ClusterService, FixedBackends};
 use crate::proxy::ProxySettings;
 use crate::quota::{Quota, QuotaStatus};
+use crate::registry_login::RegistryLogin;
 use crate::route_set::RouteSet;
 use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
 use crate::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::stack::git::{GitSource, GitStatus};
+use crate::stack::variables::KeptVariables;
 use crate::stack::{Revision, Stack, StackStatus};
 use crate::verdict::SiteVerdict;
 use crate::volume::claims::VolumeClaim;
@@ -132,6 +134,8 @@ kinds! {
     "service-stop": spec ServiceStop, status (), format 3;
     "one-off-run": spec OneOffRun, status bool, format 3;
     "pulled-tags": spec PulledTags, status (), format 3;
+    "kept-variables": spec KeptVariables, status (), format 3;
+    "registry-login": spec RegistryLogin, status (), format 3;
 }
 
 impl crate::backup::TargetSlot {

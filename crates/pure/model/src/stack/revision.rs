@@ -1,9 +1,10 @@
-//! A revision: everything that one deploy of a stack asked for. It never changes.
+//! A revision: everything that one deploy of a stack asked for. Its content never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::variables::Variables;
 use crate::NetworkId;
 use crate::backup::Restoration;
 use crate::network::NetworkSpec;
@@ -66,6 +67,10 @@ pub enum Origin {
     Rotation {
         name: String,
     },
+    /// A change of the stack's variables.
+    Variables {
+        names: Vec<String>,
+    },
     /// A newer image from a registry.
     ImageUpdate {
         image: String,
@@ -98,6 +103,10 @@ pub struct StackService {
     /// The file names no restart policy, so the service may be a one-shot that must not be repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_restart: bool,
+    /// The labels of domains and schedules that were set by hand, each with its value in the file. They stay while
+    /// that stays.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub declared_labels: BTreeMap<String, Option<String>>,
 }
 
 /// A dependency that must be met before a service's spec is written. It has no effect between deploys.
@@ -126,6 +135,8 @@ pub struct Source {
     pub profiles: Vec<String>,
     /// The rest of the input, such as `.env`, encoded by the crate `translate`. It is never shown.
     pub private: SecretBytes,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub variables: Variables,
 }
 
 impl Content {

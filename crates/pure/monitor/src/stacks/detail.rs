@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::overview::{
-    GateRow, MountRow, RouteRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow,
-};
+use skep_model::overview::{GateRow, MountRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::{Condition, Content, Gate, Stack};
 use skep_model::task::{Mount, MountKind};
-use skep_routes::config::{Config, Router, Traffic};
+use skep_routes::config::Config;
 use skep_store::View;
 
 use super::{depths, exists, revision, row};
-use crate::health::{Deploy, health, stopped};
+use crate::health::{Deploy, health};
 use crate::rows::hostname;
 use crate::services::{image, mode_word, ports, service_row};
 
@@ -66,7 +64,7 @@ impl Parts<'_> {
         let lost = tasks().filter(|task| view.is_lost(task) && !task.status.state.is_terminal());
         StackMember {
             id: service.id.to_string(),
-            routes: self.routes(&service.spec.name),
+            routes: super::sites::routes(self.routes, &service.spec.name),
             ports: ports(self.view, service),
             nodes: Vec::from_iter(nodes),
             lost_tasks: lost.map(|task| task.id.to_string()).collect(),
@@ -101,35 +99,6 @@ impl Parts<'_> {
             secrets: distinct(secrets.map(|used| used.secret_name.clone())),
             configs: distinct(configs.map(|used| used.config_name.clone())),
             ..StackMember::default()
-        }
-    }
-
-    /// A rule that is served on several entry points has one row, with the HTTPS address if there is one.
-    fn routes(&self, service: &str) -> Vec<RouteRow> {
-        let mut routers = Vec::from_iter(self.routes.routers.iter().filter(|router| router.owner == service));
-        routers.sort_by_key(|router| (&router.rule_text, router.traffic != Traffic::Https));
-        routers.dedup_by_key(|router| router.rule_text.clone());
-        let problem = self.routes.problems.iter().find(|problem| problem.owner == service);
-        let problem = problem.map_or("The proxy does not serve it.".to_owned(), |problem| stopped(&problem.text));
-        let describe = |router: &Router| RouteRow {
-            rule: router.rule_text.clone(),
-            url: self.url(router).unwrap_or_default(),
-            problem: if router.service.is_some() { String::new() } else { problem.clone() },
-        };
-        routers.into_iter().map(describe).collect()
-    }
-
-    fn url(&self, router: &Router) -> Option<String> {
-        let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-        let host =
-            router.rule.hosts().find(|host| host.starts_with(char::is_alphanumeric) && host.chars().all(is_in_name))?;
-        let port = self.routes.settings.entry_points.get(&router.entry_point)?.address.port();
-        match (router.traffic, port) {
-            (Traffic::Https, 443) => Some(format!("https://{host}")),
-            (Traffic::Https, _) => Some(format!("https://{host}:{port}")),
-            (Traffic::Http, 80) => Some(format!("http://{host}")),
-            (Traffic::Http, _) => Some(format!("http://{host}:{port}")),
-            (Traffic::Tcp | Traffic::Tls, _) => None,
         }
     }
 }

@@ -25,6 +25,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}"), ""),
             Origin::ImageUpdate { image } => ("image update", skep_model::reference::shortened(image), ""),
             Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
+            Origin::Variables { names } => ("variables", format!("change of {}", names.join(", ")), ""),
             Origin::Found => ("found", "the services as they were found".to_owned(), ""),
         };
         let outcome = match kept.origin {

@@ -156,7 +156,9 @@ fn find(input: &Input<'_>, item: &Node, source: &Node, path: &str) -> Result<Opt
             format!("{shown} is a socket or a device: mount its absolute path on the node")
         }
         Ok(found) => return Ok(Some(found)),
-        Err(FileError::Missing) if is_named_as_file(path) || creates_source(item) => return Ok(None),
+        Err(FileError::Missing) if is_named_as_file(path) || item.get("bind").is_none() || creates_source(item) => {
+            return Ok(None);
+        }
         Err(FileError::Missing) => format!("{shown} does not exist: create it, or set `bind.create_host_path`"),
         Err(error) => format!("cannot read {shown}: {error}"),
     };

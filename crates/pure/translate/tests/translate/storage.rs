@@ -65,7 +65,10 @@ fn a_writable_path_is_a_volume_that_all_its_users_share_and_that_gets_its_files(
 #[test]
 fn a_missing_path_is_refused_if_it_looks_like_a_file_or_may_not_be_made() {
     assert_web_refused("volumes: ['./nginx.conf:/etc/nginx.conf']", "the file ./nginx.conf does not exist");
-    assert_web_refused("volumes: [{ type: bind, source: ./a, target: /a }]", "bind.create_host_path");
+    assert_web_refused(
+        "volumes: [{ type: bind, source: ./a, target: /a, bind: {create_host_path: false} }]",
+        "bind.create_host_path",
+    );
     assert_eq!(web("volumes: ['./conf.d:/a', './.config:/b', './example.com:/c']").task.container.mounts.len(), 3);
 }
 

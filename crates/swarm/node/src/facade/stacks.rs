@@ -10,10 +10,11 @@ use skep_access::{
 };
 use skep_cluster::{NodeError, Result};
 use skep_image::ImageError;
+use skep_model::reference::is_digest;
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::fits_a_config;
 use skep_model::stack::plan::StackPlan;
-use skep_model::stack::wish::{ArchiveWish, StackWish};
+use skep_model::stack::wish::{ArchiveWish, Pull, ServiceWish, StackWish};
 use skep_outbound::retry::{PATIENCE, patiently};
 use skep_store::{Batch, Format, Store};
 use tokio_util::sync::CancellationToken;
@@ -46,7 +47,7 @@ impl Node {
     #[boxed]
     pub async fn stack_deploy(&self, caller: &Caller, mut deployment: Deployment) -> Result<Accepted> {
         self.check_stack_access(caller, &deployment.wish.name).await?;
-        self.complete_wish(&mut deployment.wish).await?;
+        self.complete(&mut deployment).await?;
         Accepted::of(self.write(caller, Intent::Deploy(Box::new(deployment))).await?)
     }
 
@@ -55,8 +56,34 @@ impl Node {
     pub async fn stack_plan(&self, caller: &Caller, mut deployment: Deployment) -> Result<StackPlan> {
         let name = deployment.wish.name.clone();
         self.check_stack_access(caller, &name).await?;
-        self.complete_wish(&mut deployment.wish).await?;
-        self.plan(caller, &name, &Intent::Deploy(Box::new(deployment))).await
+        self.complete(&mut deployment).await?;
+        let newer = self.newer_images(&deployment)?;
+        let mut plan = self.plan(caller, &name, &Intent::Deploy(Box::new(deployment))).await?;
+        let keeps_image = |name: &str| {
+            plan.services
+                .iter()
+                .any(|service| service.name == name && service.changes.iter().all(|change| change.field != "image"))
+        };
+        for (name, image) in newer.iter().filter(|(name, _)| keeps_image(name)) {
+            plan.warnings
+                .push(format!("{name} keeps its image, though the manager has a newer {image}: --pull takes it"));
+        }
+        Ok(plan)
+    }
+
+    /// Returns the services whose tags name a newer image on this host, as after `docker build` or `docker pull`.
+    fn newer_images(&self, deployment: &Deployment) -> Result<Vec<(String, String)>> {
+        let view = self.view()?;
+        let created = |name: &str| Some(self.engine().images().inspect(name).ok()?.summary.created);
+        let newer = |(name, wish): (&String, &ServiceWish)| {
+            let (tag, pinned) =
+                (&wish.spec.task.container.image, &view.find_service(name).ok()?.spec.task.container.image);
+            // The digest of an image that no registry has is its id.
+            let running = created(pinned).or_else(|| created(pinned.split_once('@')?.1))?;
+            (wish.built.is_none() && created(tag)? > running).then(|| (name.clone(), tag.clone()))
+        };
+        let may_miss_one = !deployment.pull && deployment.with_old_variables.is_none();
+        Ok(deployment.wish.services.iter().filter(|_| may_miss_one).filter_map(newer).collect())
     }
 
     #[boxed]
@@ -103,11 +130,30 @@ impl Node {
         Ok(())
     }
 
-    /// Does the work on a wish that needs this host's volumes and images.
-    async fn complete_wish(&self, wish: &mut StackWish) -> Result<()> {
-        // A volume that was created just before the deploy may not be in this host's report yet.
-        wish.external_volumes.retain(|name| self.engine().volumes().inspect(name).is_err());
-        self.ship_large_files(wish).await
+    /// Does the work on a deploy that needs this host's volumes and images.
+    async fn complete(&self, deployment: &mut Deployment) -> Result<()> {
+        for wish in [&mut deployment.wish].into_iter().chain(&mut deployment.with_old_variables) {
+            // A volume that was created just before the deploy may not be in this host's report yet.
+            wish.external_volumes.retain(|name| self.engine().volumes().inspect(name).is_err());
+            wish.services.values_mut().try_for_each(|service| self.name_image_id(service))?;
+            self.ship_large_files(wish).await?;
+        }
+        Ok(())
+    }
+
+    /// Turns `image: sha256:…` into `NAME@sha256:…`, because nodes pass images to each other by name.
+    fn name_image_id(&self, service: &mut ServiceWish) -> Result<()> {
+        let id = &mut service.spec.task.container.image;
+        if is_digest(id) {
+            let tag =
+                self.engine().images().inspect(id).ok().and_then(|image| image.summary.repo_tags.into_iter().next());
+            let unknown = || {
+                NodeError::BadRequest(format!("the manager has no tagged image {id}: load it, and run `docker tag`"))
+            };
+            *id = format!("{}@{id}", tag.ok_or_else(unknown)?);
+            service.pull = Pull::Never;
+        }
+        Ok(())
     }
 
     /// Replaces each archive that is too large for a config by an image.
@@ -131,7 +177,8 @@ impl Node {
     }
 
     /// Applies the intent's batches to a scratch store, and has the leader's own code say what follows from them.
-    async fn plan(&self, caller: &Caller, stack: &str, intent: &Intent) -> Result<StackPlan> {
+    #[boxed]
+    pub async fn plan(&self, caller: &Caller, stack: &str, intent: &Intent) -> Result<StackPlan> {
         let manager = self.inner.manager()?;
         let before = manager.view();
         let mut scratch = Store::from(before.clone());

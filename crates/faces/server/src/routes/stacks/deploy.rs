@@ -5,15 +5,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use base64::prelude::{BASE64_URL_SAFE, Engine};
-use serde_json::json;
 use skep_access::{Consent, Deployment, StackRollback};
 use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
 use skep_deployer::{Purpose, Ready};
 use skep_image::RegistryAuth;
 use skep_model::images::BuildHost;
-use skep_model::secret::SecretBytes;
 use skep_model::stack::git::{DeployOptions, GitSource};
 use skep_model::stack::plan::StackPlan;
 use skep_model::time::duration_within;
@@ -96,6 +93,8 @@ pub(super) fn with_options(manual: Manual) -> Manual {
     manual
         .query("service", super::chores::SERVICE)
         .query("no-deps", "With `1`, the services that the named ones depend on stay as they are.")
+        .query("force-recreate", "With `1`, the services get new tasks even if nothing changes.")
+        .query("scale", "`SERVICE=NUMBER`: replicas in place of the file's. It may be repeated.")
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
         .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
@@ -111,15 +110,8 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
     let monitor = monitor.map(|text| duration_within(text, Duration::ZERO..=MAX_MONITOR).ok_or_else(|| invalid(text)));
     let logins = RegistryAuth::by_domain(header(headers, "x-registry-config")).into_iter();
     let logins = logins.filter(|(_, login)| !login.is_empty()).map(|(registry, login)| {
-        let RegistryAuth { username, password, identitytoken, registrytoken, .. } = login;
-        let login = json!({
-            "username": username,
-            "password": password,
-            "serveraddress": registry,
-            "identitytoken": identitytoken,
-            "registrytoken": registrytoken,
-        });
-        (registry, SecretBytes(BASE64_URL_SAFE.encode(login.to_string()).into()))
+        let auth = crate::routes::registries::encode(&registry, &login);
+        (registry, auth)
     });
     Ok(DeployOptions {
         pull: query.flag("pull"),
@@ -130,10 +122,18 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
 }
 
 /// Reads the parameters that count for one request, and not for a followed branch.
-fn read_choices(query: &Params, deployment: &mut Deployment) {
+fn read_choices(query: &Params, deployment: &mut Deployment) -> Result<()> {
     deployment.consent = consent(query);
     deployment.services = query.all("service").to_vec();
     deployment.no_deps = query.flag("no-deps");
+    deployment.recreates = query.flag("force-recreate");
+    for text in query.all("scale") {
+        let parsed = text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
+        let (name, count) =
+            parsed.ok_or_else(|| ApiError::invalid(format!("invalid scale {text:?}: use SERVICE=NUMBER")))?;
+        deployment.scale.insert(name, count);
+    }
+    Ok(())
 }
 
 fn consent(query: &Params) -> Consent {
@@ -226,14 +226,16 @@ async fn deploy(
 }
 
 pub(super) async fn plan_of(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<StackPlan> {
-    read_choices(query, &mut ready.deployment);
+    read_choices(query, &mut ready.deployment)?;
     let plan = state.node().stack_plan(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
     Ok(StackPlan { warnings: [ready.warnings, plan.warnings].concat(), ..plan })
 }
 
 pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
-    query.text("basis").clone_into(&mut ready.deployment.basis);
-    read_choices(query, &mut ready.deployment);
+    if !query.text("basis").is_empty() {
+        query.text("basis").clone_into(&mut ready.deployment.basis);
+    }
+    read_choices(query, &mut ready.deployment)?;
     if !ready.deployment.consent.replace_files.is_empty() {
         let plan = state.node().stack_plan(&door.caller(), ready.deployment.clone()).await;
         for volume in plan.map_err(|error| door.error(error))?.data.copies {
@@ -245,7 +247,7 @@ pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, q
     Ok(DeployReply { warnings: [ready.warnings, reply.warnings].concat(), commit: ready.commit, ..reply })
 }
 
-fn reply(state: &ServerState, Accepted { revision, warnings }: Accepted) -> Result<DeployReply> {
+pub(super) fn reply(state: &ServerState, Accepted { revision, warnings }: Accepted) -> Result<DeployReply> {
     let end = if revision.is_new { None } else { unchanged(&state.node().view()?, &revision.stack, now()) };
     Ok(DeployReply { revision: revision.number, changed: revision.is_new, end, warnings, ..DeployReply::default() })
 }

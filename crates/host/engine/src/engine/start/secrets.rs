@@ -23,7 +23,7 @@ impl Preparation {
         rootfs::mount_secrets_tmpfs(&folder).map_err(EngineError::file("failed to mount", &folder))?;
         let shared_dir = folder.join(SHARED_DIR);
         let can_share = self.can_share_mount(root);
-        for (index, file) in self.files.iter().enumerate() {
+        for (index, file) in self.files.iter().enumerate().filter(|(_, file)| variable_of(file).is_none()) {
             let relative = file.target.strip_prefix(DEFAULT_DIR).ok().filter(|path| can_share && has_only_names(path));
             let path = relative.map_or_else(|| folder.join(index.to_string()), |relative| shared_dir.join(relative));
             create_parent_dirs(&path, &folder)
@@ -52,6 +52,11 @@ impl Preparation {
         let mut mounted = self.mounts.iter().map(|m| m.destination.as_path()).chain(tmpfs);
         self.seals && !mounted.any(|m| m.starts_with(default_dir)) && root.is_vacant(default_dir)
     }
+}
+
+/// Returns the name of the variable that a secret is, in place of a file.
+pub(super) fn variable_of(file: &TaskFile) -> Option<&str> {
+    skep_model::stack::variables::name_at(file.target.to_str()?)
 }
 
 /// Returns whether the path has only names, so that it cannot lead elsewhere.

@@ -1,4 +1,4 @@
-//! Applies the values for one run of a Kubernetes pod's container, and prepares its volumes.
+//! Applies the values for one run of a container: secret variables, and the values and volumes of a Kubernetes pod.
 //!
 //! The variables and arguments are written only to the OCI bundle in the exec root, which no API shows.
 
@@ -14,6 +14,7 @@ use skep_model::pod_setup::{FsGroup, Medium, RunValues};
 use skep_model::volume_owner::is_plain;
 use skep_os::locked;
 
+use super::secrets::variable_of;
 use super::{Engine, Preparation, SUBPATHS};
 use crate::container::{ContainerRecord, MountRecord};
 use crate::error::{EngineError, Result};
@@ -24,6 +25,8 @@ use crate::{ownership, rootfs, spec};
 const LINKS: &str = "links";
 /// File in the OCI bundle that exists if the container was started without `NET_RAW`.
 const WITHOUT_NET_RAW: &str = "without-net-raw";
+/// File in the OCI bundle with the secret variables for execs, each ended by a zero byte.
+const SECRET_VARIABLES: &str = "secret-variables";
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
 impl Engine {
@@ -53,6 +56,13 @@ impl Engine {
     /// Adds the variables with which such a container was started, perhaps by an earlier daemon.
     pub(in crate::engine) fn add_run_variables(&self, record: &ContainerRecord, env: &mut Vec<String>) -> Result<()> {
         if record.setup().is_none() {
+            let path = self.oci_bundle(&record.id).join(SECRET_VARIABLES);
+            if path.exists() {
+                set_secret_variables(
+                    env,
+                    &fs::read_to_string(&path).map_err(EngineError::file("failed to read", &path))?,
+                );
+            }
             return Ok(());
         }
         let path = self.oci_bundle(&record.id).join("config.json");
@@ -85,6 +95,11 @@ fn set_variables(env: &mut Vec<String>, variables: &BTreeMap<String, String>) {
     env.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
 }
 
+fn set_secret_variables(env: &mut Vec<String>, lines: &str) {
+    let variables = lines.split('\0').filter_map(|line| line.split_once('='));
+    set_variables(env, &variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+}
+
 /// Sets all links, or only those that replace a variable.
 fn set_links(env: &mut Vec<String>, links: &[String], sets_all: bool) {
     let names = BTreeSet::from_iter(env.iter().filter_map(|line| Some(line.split_once('=')?.0)));
@@ -107,7 +122,7 @@ fn put_run_file(path: &Path, text: Option<String>) -> Result<()> {
 impl Preparation {
     pub(super) fn apply_run_values(&mut self, uid: u32, args: &mut Vec<String>, env: &mut Vec<String>) -> Result<()> {
         let record = self.record.clone();
-        let Some(setup) = record.setup() else { return Ok(()) };
+        let Some(setup) = record.setup() else { return self.apply_secret_variables(env) };
         let values = locked(&self.engine.find(record.id.as_str())?.run_values).take();
         let values = values.ok_or_else(|| EngineError::Conflict(format!("only its pod can start {}", record.name)))?;
         // The image's /etc/passwd can make a number the name of root.
@@ -118,10 +133,7 @@ impl Preparation {
         args.extend(values.words);
         set_links(env, &values.links, !self.reads_variables);
         set_variables(env, &values.variables);
-        let bundle = self.engine.oci_bundle(&record.id);
-        let closed =
-            fs::create_dir_all(&bundle).and_then(|()| fs::set_permissions(&bundle, Permissions::from_mode(0o700)));
-        closed.map_err(EngineError::file("failed to create", &bundle))?;
+        let bundle = self.close_bundle()?;
         put_run_file(&bundle.join(LINKS), self.reads_variables.then(|| values.links.join("\0") + "\0"))?;
         put_run_file(&bundle.join(WITHOUT_NET_RAW), values.drops_net_raw.then(String::new))?;
 
@@ -140,6 +152,25 @@ impl Preparation {
         }
         self.mount_termination_log().map_err(EngineError::file("failed to create", TERMINATION_LOG))?;
         self.make_nested_mount_points().map_err(EngineError::file("failed to create a mount point in", &record.name))
+    }
+
+    fn apply_secret_variables(&self, env: &mut Vec<String>) -> Result<()> {
+        let line = |file| Some(format!("{}={}\0", variable_of(file)?, String::from_utf8_lossy(&file.data.0)));
+        let lines = String::from_iter(self.files.iter().filter_map(line));
+        if lines.is_empty() {
+            return Ok(());
+        }
+        set_secret_variables(env, &lines);
+        put_run_file(&self.close_bundle()?.join(SECRET_VARIABLES), Some(lines))
+    }
+
+    /// Lets only root read the OCI bundle, and returns its path.
+    fn close_bundle(&self) -> Result<PathBuf> {
+        let bundle = self.engine.oci_bundle(&self.record.id);
+        let closed =
+            fs::create_dir_all(&bundle).and_then(|()| fs::set_permissions(&bundle, Permissions::from_mode(0o700)));
+        closed.map_err(EngineError::file("failed to create", &bundle))?;
+        Ok(bundle)
     }
 
     /// Programs count on this file, and only root could create it. The pod's tmpfs limits its size.

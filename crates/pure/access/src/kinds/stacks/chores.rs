@@ -112,7 +112,7 @@ fn named_runs(view: &View, wish: &ChoreWish) -> Option<Vec<Change>> {
 }
 
 /// Whether it is a job, or a service that has done its work. New tasks would repeat that work.
-fn runs_once(view: &View, service: &Service) -> bool {
+pub(super) fn runs_once(view: &View, service: &Service) -> bool {
     let tasks = || view.tasks_of_service(&service.id).filter(|task| service.is_current(task));
     let is_done = tasks().any(|task| has_ended_well(service, task)) && !tasks().any(|task| task.is_live());
     let is_idle = view.is_scheduled(&service.spec) || view.service_stop(&service.id).is_some();
@@ -242,7 +242,10 @@ fn with_newer_images<'a>(
             };
             let query = ImageQuery { image, is_on_nodes: false };
             match request.facts.images.get(&query) {
-                None => _ = lacking.insert(query, container.pull_auth.clone()),
+                None => {
+                    let stored = crate::kinds::registries::login_for(request.view, &service.spec, container);
+                    lacking.insert(query, stored.or_else(|| container.pull_auth.clone()));
+                }
                 Some(Err(missing)) => return Err(not_found(request.view, &query, missing)),
                 Some(Ok(found)) => is_newer |= found.digest.as_ref().is_some_and(|new| !container.image.ends_with(new)),
             }

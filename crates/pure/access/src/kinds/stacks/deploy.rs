@@ -6,6 +6,7 @@ use skep_model::extras::volumes;
 use skep_model::secret::VersionOrigin;
 use skep_model::service::ServiceSpec;
 use skep_model::shipped::{Archive, Shipped};
+use skep_model::stack::plan::DataPlan;
 use skep_model::stack::wish::{ArchiveWish, ServiceWish, StackWish};
 use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
@@ -18,7 +19,7 @@ use super::present::{Present, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{chores, clashes, data, members, order, selection, specs, steps};
+use super::{chores, clashes, data, kept_labels, members, order, selection, specs, steps, variables};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -41,11 +42,91 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     let wish = &deployment.wish;
     let present = Present::open(request, &wish.name, &deployment.basis)?;
     check_limits(wish)?;
+    variables::check_are_current(request.view, deployment)?;
+    let Assembled { mut content, mut effects, pins, mut steps, mut warnings } =
+        assemble(request, &present, deployment, wish)?;
+    let changes_variables = deployment.with_old_variables.is_some();
+    let chosen = match &deployment.with_old_variables {
+        Some(old) => {
+            let old = assemble(request, &present, deployment, old)?.content;
+            variables::limit(&present, &old, &mut content, &mut warnings)?
+        }
+        None => selection::limit(&present, deployment, &mut content)?,
+    };
+    if changes_variables || !deployment.services.is_empty() {
+        let mounts = || content.services.values().flat_map(|entry| entry.spec.task.mounts());
+        effects.imports.retain(|import| mounts().any(|mount| mount.source == import.volume));
+    }
+    clashes::check(request, &present, &content)?;
+    super::writers::check(request.view, &present, &content)?;
+    let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
+    if let Some((name, _)) = scheduled.find(|(name, _)| content.is_migration(name)) {
+        return Err(Denied::BadRequest(format!(
+            "{name} has a schedule, so a deploy does not run it, and no service can wait for its completion"
+        )));
+    }
+    check_external_volumes(request.view, wish)?;
+    pins.require_all()?;
+    data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
+    selection::recreate(deployment, &mut content)?;
+    let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));
+    let left_out = Vec::from_iter(left_out.map(|(name, entry)| (name.clone(), entry.clone())));
+    reruns::decide(&present, &mut content, if changes_variables { Jobs::Keep } else { Jobs::Run });
+    content.services.extend(left_out);
+
+    let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
+    for (name, entry) in written {
+        warnings.extend(pitfalls(request, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
+    }
+    for (name, entry) in &content.services {
+        if let (Some(0), Some(declared @ 1..)) = (super::present::replicas(&entry.spec), entry.declared_replicas) {
+            warnings.push(format!("{name} stays at 0 replicas: `docker service scale {name}={declared}` starts it"));
+        }
+    }
+    let is_released = |name: &str| !changes_variables && chosen.contains(name);
+    let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };
+    let draft = Draft {
+        starts: revisions::stopped_among(&present, is_released, &mut warnings),
+        origin: deployment.origin.clone(),
+        author: &deployment.author,
+        content,
+        source: &wish.source,
+        takes_back_writers: deployment.takes_back_writers,
+        data_step: revisions::backup_unless(request.view, deployment.consent.no_backup),
+    };
+    let mut last = revisions::propose(request, &present, &present.base(), draft)?;
+    last.admitted
+        .batch
+        .changes
+        .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !is_released(name))));
+    steps.push(last);
+    let admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
+    Ok(Admitted { batch: admitted.batch.needing_on_workers(on_workers), ..admitted })
+}
+
+/// All services of a wish, with the uploads that they need.
+struct Assembled<'a> {
+    content: Content,
+    effects: DataPlan,
+    pins: Pins<'a>,
+    steps: Vec<steps::Step>,
+    warnings: Vec<String>,
+}
+
+fn assemble<'a>(
+    request: &Request<'a>,
+    present: &Present<'_>,
+    deployment: &'a Deployment,
+    wish: &StackWish,
+) -> Result<Assembled<'a>> {
     let attached = wish.services.values().flat_map(|service| service.spec.networks());
     let own = wish.networks.iter().map(|network| &network.name);
     look_for_local_networks(request, &mut own.chain(attached.map(|attachment| &attachment.target)))?;
 
-    let mut uploads = Uploads::new(request, &present);
+    let mut uploads = Uploads::new(request, present);
+    if wish.source.variables != deployment.wish.source.variables {
+        uploads.use_other_ids();
+    }
     let mut content = Content::default();
     for network in &wish.networks {
         let uploaded = uploads.network(network, &deployment.default_network_options);
@@ -78,67 +159,25 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
                 declared_image: pin.declared,
                 declared_replicas,
                 has_no_restart: service.has_no_restart,
+                declared_labels: BTreeMap::new(),
             })
         });
         content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);
     }
     members::join(wish, &mut content)?;
-    let mut effects = data::check_files(request, &present, deployment, &mut content)?;
+    let effects = data::check_files(request, present, deployment, &mut content)?;
+    let scaled = selection::scale(deployment, &mut content)?;
     order::choose(wish, &mut content);
     for (name, entry) in &mut content.services {
-        let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
+        uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
+        let admitted =
+            specs::admit(&on_uploaded, present, base.services.get(name).filter(|_| !scaled.contains(name)), entry);
         admitted.map_err(|denied| denied.about("service", name))?;
         // The mark alone makes no revision of a stack that an earlier release has deployed.
         let is_unmarked = base.services.get(name).is_some_and(|old| !old.has_no_restart && old.spec == entry.spec);
         entry.has_no_restart &= request.view.format() >= Format::THIRD && !is_unmarked;
     }
-    let chosen = selection::limit(&present, deployment, &mut content)?;
-    if !deployment.services.is_empty() {
-        let mounts = || content.services.values().flat_map(|entry| entry.spec.task.mounts());
-        effects.imports.retain(|import| mounts().any(|mount| mount.source == import.volume));
-    }
-    clashes::check(request, &present, &content)?;
-    super::writers::check(request.view, &present, &content)?;
-    let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
-    if let Some((name, _)) = scheduled.find(|(name, _)| content.is_migration(name)) {
-        return Err(Denied::BadRequest(format!(
-            "{name} has a schedule, so a deploy does not run it, and no service can wait for its completion"
-        )));
-    }
-    check_external_volumes(request.view, wish)?;
-    pins.require_all()?;
-    data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
-    let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));
-    let left_out = Vec::from_iter(left_out.map(|(name, entry)| (name.clone(), entry.clone())));
-    reruns::decide(&present, &mut content, Jobs::Run);
-    content.services.extend(left_out);
-
-    let Uploads { mut steps, mut warnings, .. } = uploads;
-    let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
-    for (name, entry) in written {
-        warnings.extend(pitfalls(request, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
-    }
-    for (name, entry) in &content.services {
-        if let (Some(0), Some(declared @ 1..)) = (super::present::replicas(&entry.spec), entry.declared_replicas) {
-            warnings.push(format!("{name} stays at 0 replicas: `docker service scale {name}={declared}` starts it"));
-        }
-    }
-    let draft = Draft {
-        starts: revisions::stopped_among(&present, |name| chosen.contains(name), &mut warnings),
-        origin: deployment.origin.clone(),
-        author: &deployment.author,
-        content,
-        source: &wish.source,
-        takes_back_writers: deployment.takes_back_writers,
-        data_step: revisions::backup_unless(request.view, deployment.consent.no_backup),
-    };
-    let mut last = revisions::propose(request, &present, &base, draft)?;
-    last.admitted
-        .batch
-        .changes
-        .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !chosen.contains(name))));
-    steps.push(last);
-    Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))
+    Ok(Assembled { content, effects, pins, steps: uploads.steps, warnings: uploads.warnings })
 }
 
 fn check_limits(wish: &StackWish) -> Result<()> {

@@ -61,7 +61,8 @@ pub(super) fn not_found(view: &View, query: &ImageQuery, missing: &MissingImage)
             unasked_nodes(view)
         )),
         MissingImage::NotFound(reason) => Denied::MissingImage(format!(
-            "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth{}",
+            "cannot find the image {}: {reason}. Check its name; a private one needs `skep registry login` or \
+             --with-registry-auth{}",
             query.image.familiar(),
             unasked_nodes(view)
         )),
@@ -86,7 +87,7 @@ impl<'a> Pins<'a> {
             .iter()
             .filter(|_| may_inherit)
             .find_map(|entry| credentials_for(&image, &entry.spec.task.container));
-        let credentials = sent.or(inherited);
+        let credentials = sent.or_else(|| self.view.registry_login(&self.deployment.wish.name, &image)).or(inherited);
         let kept = |entry: &StackService| Pin {
             declared: entry.declared_image.clone(),
             image: entry.spec.task.container.image.clone(),
@@ -245,7 +246,8 @@ impl<'a> Pins<'a> {
         let pulled = self.view.get::<PulledTags>(&self.deployment.wish.name);
         let service = wish.member_of.as_ref().unwrap_or(&wish.spec.name);
         let is_pulled = pulled.is_some_and(|pulled| pulled.spec.services.contains(service));
-        image.digest.is_none() && (self.deployment.pull || is_pulled || wish.pull != Pull::IfChanged)
+        let is_release = self.deployment.with_old_variables.is_none();
+        is_release && image.digest.is_none() && (self.deployment.pull || is_pulled || wish.pull != Pull::IfChanged)
     }
 
     /// Returns the pinned name and the paths of the image's `VOLUME`s, or `None` while the facts lack them.

@@ -9,7 +9,7 @@ use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::stack::{Content, Outcome, Revision, Stack, StackService};
 use skep_model::{STACK_LABEL, validate};
-use skep_store::{Refused, View};
+use skep_store::{Format, Refused, View};
 
 use crate::caller::Caller;
 use crate::denied::{Denied, Result};
@@ -157,6 +157,8 @@ impl<'a> Present<'a> {
         let gates = gates.filter(|gate| self.live.contains_key(gate.service.as_str())).cloned().collect();
         let has_no_restart =
             entries.first().is_some_and(|entry| entry.has_no_restart && entry.spec.task.restart == spec.task.restart);
-        StackService { spec: spec.clone(), gates, declared_image, declared_replicas, has_no_restart }
+        let is_recorded = self.view.format() >= Format::THIRD;
+        let declared_labels = if is_recorded { super::kept_labels::of_live(spec, entries) } else { BTreeMap::new() };
+        StackService { spec: spec.clone(), gates, declared_image, declared_replicas, has_no_restart, declared_labels }
     }
 }

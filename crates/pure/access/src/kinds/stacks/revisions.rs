@@ -4,6 +4,7 @@ use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::service::Service;
 use skep_model::stack::chores::ServiceStop;
+use skep_model::stack::variables::Variables;
 use skep_model::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_store::{Batch, Change, ObjectKey, View};
 
@@ -48,16 +49,31 @@ pub(super) fn stopped_among<'a>(
 }
 
 /// `base` is [`Present::base`].
-pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Content, draft: Draft<'_>) -> Result<Step> {
+pub(super) fn propose(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    base: &Content,
+    mut draft: Draft<'_>,
+) -> Result<Step> {
     let (view, name) = (present.view, present.name);
     let mut admitted = request.admit(Vec::new());
+    // A deploy that is under way goes on in a change of variables.
+    if let (Origin::Variables { .. }, Some(coming)) = (&draft.origin, present.coming) {
+        (draft.takes_back_writers, draft.data_step) = (coming.takes_back_writers, coming.data_step.clone());
+    }
     // A deploy under way may wait for a backup, or be about to restore.
     let changes_data = match present.coming {
         Some(coming) => coming.data_step != draft.data_step && draft.data_step != DataStep::BackUp,
         None => matches!(draft.data_step, DataStep::Restore(_)),
     };
-    if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !changes_data && draft.starts.is_empty())
-    {
+    let changes_variables = !draft.source.files.is_empty() && draft.source.variables != view.stack_variables(name);
+    let has_effect = changes_data || changes_variables || !draft.starts.is_empty();
+    if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !has_effect) {
+        // A change of variables starts from the stored files, so they must be the newest.
+        let is_deploy = matches!(draft.origin, Origin::Files | Origin::Git { .. });
+        if let Some(same) = view.revision(name, number).filter(|same| is_deploy && same.source != *draft.source) {
+            admitted.batch.changes.push(storing(present, Revision { source: draft.source.clone(), ..same.clone() })?);
+        }
         admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: false });
         return Ok(admitted.into());
     }
@@ -78,7 +94,7 @@ pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Conte
     };
     let mut revisions = Vec::new();
     if must_record_found(request, present) {
-        let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
+        let source = view.current_source(name).map(|revision| revision.source.clone()).unwrap_or_default();
         revisions.push(next_revision(Origin::Found, present.found(), source, DataStep::default())?);
     }
     revisions.push(next_revision(origin, content, source.clone(), data_step)?);
@@ -90,6 +106,10 @@ pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Conte
     let stack = Stack { wanted: number, is_edited: false, is_removed: false };
     admitted.batch.changes.push(view.put(Resource::with_status(name, stack, status)));
     admitted.batch.changes.extend(revisions);
+    // This copy counts if the deploy fails, and no earlier revision has files.
+    let has_fallback = !source.files.is_empty() && present.good.is_some_and(|good| !good.source.files.is_empty());
+    let kept = if has_fallback { Variables::new() } else { view.stack_variables(name) };
+    admitted.batch.changes.extend(super::variables::keep(view, name, kept));
     admitted.batch.changes.extend(starts.iter().map(|service| view.put_stop(&service.id, ServiceStop::Deploying)));
     admitted.audit.push(AuditLine { action: action.to_owned(), id: number.to_string(), name: name.to_owned() });
     admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: true });
@@ -123,6 +143,7 @@ fn unchanged(present: &Present<'_>, base: &Content, content: &Content) -> Option
     let is_same = |(name, entry): (&String, &StackService)| {
         let has_same_terms = base.services.get(name).is_some_and(|old| {
             old.gates == entry.gates
+                && old.declared_labels == entry.declared_labels
                 && old.declared_image == entry.declared_image
                 && old.declared_replicas == entry.declared_replicas
         });

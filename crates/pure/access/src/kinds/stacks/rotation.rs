@@ -156,7 +156,7 @@ fn revise(request: &Request<'_>, stack: &str, target: &Target<'_>, author: &str)
         return Ok(None);
     }
     reruns::decide(&present, &mut content, Jobs::Keep);
-    let latest = present.latest();
+    let latest = present.view.current_source(stack);
     let source = latest.map(|revision| revision.source.clone()).unwrap_or_default();
     let draft = Draft {
         starts: Vec::new(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::service::Mode;
 use skep_model::shipped::Shipped;
 use skep_model::stack::{Content, StackService};
 use skep_model::text::no_such_service;
@@ -33,10 +34,52 @@ pub(super) fn limit(present: &Present<'_>, deployment: &Deployment, content: &mu
         return Ok(named);
     }
     let chosen = if deployment.no_deps { named } else { content.with_dependencies(named) };
+    keep_others(present, &chosen, content).map(|()| chosen)
+}
+
+/// Carries out `--scale`, and returns the full names of its services.
+pub(super) fn scale(deployment: &Deployment, content: &mut Content) -> Result<BTreeSet<String>> {
+    let mut scaled = BTreeSet::new();
+    for (typed, count) in &deployment.scale {
+        if !deployment.services.is_empty() && !deployment.services.contains(typed) {
+            return Err(Denied::BadRequest(format!(
+                "{typed} cannot be scaled by a deploy of other services: name it too"
+            )));
+        }
+        for name in full_names(&deployment.wish.name, content, std::slice::from_ref(typed))? {
+            let Some(Mode::Replicated { replicas }) = content.services.get_mut(&name).map(|entry| &mut entry.spec.mode)
+            else {
+                return Err(Denied::BadRequest(format!("{typed} is global or a job, so it cannot be scaled")));
+            };
+            *replicas = *count;
+            scaled.insert(name);
+        }
+    }
+    Ok(scaled)
+}
+
+/// Carries out `--force-recreate`. As under Compose, it spares the dependencies of the named services.
+pub(super) fn recreate(deployment: &Deployment, content: &mut Content) -> Result<()> {
+    if deployment.recreates {
+        let named = full_names(&deployment.wish.name, content, &deployment.services)?;
+        for (_, entry) in content.services.iter_mut().filter(|(name, _)| named.contains(*name)) {
+            entry.spec.task.force_update = entry.spec.task.force_update.wrapping_add(1);
+        }
+    }
+    Ok(())
+}
+
+/// The content that changes no service.
+pub(super) fn unchanged(present: &Present<'_>) -> Content {
     let mut kept = present.coming.map_or_else(|| present.found(), |coming| coming.content.clone());
     if present.coming.is_none() {
         reruns::keep_jobs(present, &mut kept);
     }
+    kept
+}
+
+pub(super) fn keep_others(present: &Present<'_>, chosen: &BTreeSet<String>, content: &mut Content) -> Result<()> {
+    let kept = unchanged(present);
     // The revision records which files each folder's volume has got, so a volume cannot be left behind.
     for (name, entry) in content.services.iter().filter(|(name, _)| !chosen.contains(*name)) {
         if kept.services.get(name).is_some_and(|old| !seeds(old).eq(seeds(entry))) {
@@ -51,8 +94,8 @@ pub(super) fn limit(present: &Present<'_>, deployment: &Deployment, content: &mu
     for (id, network) in kept.networks {
         content.networks.entry(id).or_insert(network);
     }
-    drop_stale_gates(content, &chosen);
-    Ok(chosen)
+    drop_stale_gates(content, chosen);
+    Ok(())
 }
 
 fn seeds(entry: &StackService) -> impl Iterator<Item = &Shipped> {

@@ -59,6 +59,11 @@ impl<'a> Uploads<'a> {
         Self { request, present, in_use, last_id: request.facts.id, steps: Vec::new(), warnings: Vec::new() }
     }
 
+    /// Makes other ids than a second set of uploads of the same request, so that equal ids mean equal objects.
+    pub(super) fn use_other_ids(&mut self) {
+        self.last_id = !self.last_id;
+    }
+
     fn next_id(&mut self) -> u128 {
         self.last_id = self.last_id.wrapping_add(ID_STRIDE);
         self.last_id

@@ -1,0 +1,188 @@
+//! `skep env`: the variables that a stack has in the swarm.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand, ValueHint};
+use serde_json::json;
+use skep_api::stack::{VariableList, VariableRow};
+use skep_compose::{Files, MemoryFiles, limits, load_literal_variables};
+use skep_model::stack::plan::HIDDEN;
+use skep_model::stack::variables::{StackVariable, VariableChange, Variables, check_name};
+
+use super::change::Change;
+use super::flags::WaitFlags;
+use super::path;
+use super::verbs::OnStack;
+use crate::api::{Api, refusal};
+use crate::complete;
+use crate::disk::Disk;
+use crate::format::{Format, List};
+use crate::output::{Line, to_stderr};
+
+#[derive(Subcommand)]
+pub enum EnvCommand {
+    /// List the stack's variables, and those that came with its files
+    #[command(visible_alias = "list")]
+    Ls(OnStack<List>),
+    /// Set variables, and update the services that use them
+    ///
+    /// The change is a revision: it is rolled back if a service fails. The exit codes are those of `skep deploy`.
+    #[command(after_help = "Examples:
+  skep env set LOG_LEVEL=debug WORKERS=4
+  skep env set --secret API_KEY                asks for the value, or reads it from a pipe
+  skep env set --from production.env")]
+    Set(OnStack<SetFlags>),
+    /// Remove variables, and update the services that use them
+    #[command(visible_alias = "rm")]
+    Unset(OnStack<UnsetFlags>),
+}
+
+#[derive(Args)]
+pub struct SetFlags {
+    /// A single NAME takes its value from the terminal or from standard input
+    #[arg(value_name = "NAME=VALUE", required_unless_present = "from", add = complete::variables())]
+    variables: Vec<String>,
+    /// Set all variables of a file in the format of .env; - is standard input
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    from: Option<String>,
+    /// Show the values to nobody but the tasks, also after later changes
+    #[arg(long)]
+    secret: bool,
+    #[command(flatten)]
+    release: ReleaseFlags,
+}
+
+#[derive(Args)]
+pub struct UnsetFlags {
+    /// Names of variables
+    #[arg(required = true, add = complete::variables())]
+    names: Vec<String>,
+    #[command(flatten)]
+    release: ReleaseFlags,
+}
+
+#[derive(Args)]
+struct ReleaseFlags {
+    /// Print the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Leave the services as they are until the next deploy
+    #[arg(long)]
+    no_deploy: bool,
+    /// Refuse the change if the stack has changed since the plan that printed this basis
+    #[arg(long, conflicts_with = "dry_run")]
+    basis: Option<String>,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl EnvCommand {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Ls(command) => command.perform(list).await.map(|()| ExitCode::SUCCESS),
+            Self::Set(command) => command.announced()?.perform(set).await.map(ExitCode::from),
+            Self::Unset(command) => command.announced()?.perform(unset).await.map(ExitCode::from),
+        }
+    }
+}
+
+async fn fetch(api: &Api, stack: &str) -> anyhow::Result<VariableList> {
+    api.get(&format!("{}/variables", path(stack))).await
+}
+
+/// Returns the variables with which a deploy reads the project.
+pub(super) async fn of_stack(api: &Api, stack: &str) -> anyhow::Result<Variables> {
+    let list = match fetch(api, stack).await {
+        // The daemon is older, or the plan will be refused for the same reason.
+        Err(error)
+            if crate::api::lacks_route(&error) || refusal(&error).is_some_and(|status| status.is_client_error()) =>
+        {
+            VariableList::default()
+        }
+        list => list?,
+    };
+    let own = list.variables.into_iter().filter(|row| row.origin.is_empty());
+    Ok(own
+        .map(|row| (row.name, StackVariable { value: row.value.unwrap_or_default(), is_secret: row.secret }))
+        .collect())
+}
+
+async fn list(api: &Api, stack: &str, list: List) -> anyhow::Result<()> {
+    let VariableList { revision, variables } = fetch(api, stack).await?;
+    let row = |row: VariableRow| {
+        let hidden = if row.secret { "(secret)" } else { HIDDEN };
+        let origin = if row.origin.is_empty() { "the stack" } else { &row.origin };
+        json!({ "Name": row.name, "Value": row.value.as_deref().unwrap_or(hidden), "From": origin, "Secret": row.secret })
+    };
+    list.print_values(&["Name", "Value", "From"], variables.into_iter().map(row).collect())?;
+    if revision == 0 && list.is_for_people() {
+        to_stderr(&[not_deployed(stack)]);
+    }
+    Ok(())
+}
+
+fn not_deployed(stack: &str) -> Line {
+    Line::text(&format!("The swarm has no files of a stack {stack}, so its variables wait for `skep deploy`."))
+}
+
+async fn set(api: &Api, stack: &str, flags: SetFlags) -> anyhow::Result<u8> {
+    let mut set = flags.from.as_deref().map(read_file).transpose()?.unwrap_or_default();
+    let is_alone = flags.variables.len() == 1 && flags.from.is_none();
+    for word in flags.variables {
+        if let Some((name, value)) = word.split_once('=') {
+            set.insert(name.to_owned(), value.to_owned());
+        } else {
+            ensure!(is_alone, "write each variable as NAME=VALUE, with quotes around a value that has spaces");
+            set.insert(word.clone(), read_value(&word)?);
+        }
+    }
+    submit(api, stack, VariableChange { set, secret: flags.secret, ..VariableChange::default() }, flags.release).await
+}
+
+/// The settings of Compose itself stay in the file.
+fn read_file(file: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    let bytes = Disk::default().read(file, limits::FILE_BYTES).with_context(|| format!("cannot read {file}"))?;
+    let path = skep_compose::path::join("/", skep_compose::path::file_name(file));
+    let mut variables =
+        load_literal_variables(&MemoryFiles::new().with_file(&path, bytes), &path).context("nothing was set")?;
+    variables.retain(|name, _| !name.starts_with("COMPOSE_"));
+    Ok(variables)
+}
+
+fn read_value(name: &str) -> anyhow::Result<String> {
+    check_name(name)?;
+    let value = match std::io::stdin().is_terminal() {
+        true => rpassword::prompt_password(format!("Value of {name}: "))?,
+        false => crate::accounts::read_password(true)?,
+    };
+    ensure!(!value.is_empty(), "no value was given for {name}; `{name}=` sets an empty one");
+    Ok(value)
+}
+
+async fn unset(api: &Api, stack: &str, flags: UnsetFlags) -> anyhow::Result<u8> {
+    submit(api, stack, VariableChange { unset: flags.names, ..VariableChange::default() }, flags.release).await
+}
+
+async fn submit(api: &Api, stack: &str, mut asked: VariableChange, flags: ReleaseFlags) -> anyhow::Result<u8> {
+    asked.no_deploy = flags.no_deploy;
+    let routes = ["variables/plan", "variables"];
+    if fetch(api, stack).await?.revision == 0 {
+        let route = if flags.dry_run { routes[0] } else { routes[1] };
+        api.post(&format!("{}/{route}", path(stack)), &asked).await?;
+        to_stderr(&[Line::text(if flags.dry_run { "Nothing was changed." } else { "Stored." }), not_deployed(stack)]);
+        return Ok(0);
+    }
+    let change =
+        Change { stack: stack.to_owned(), routes, body: serde_json::to_vec(&asked)?.into(), ..Change::default() };
+    if flags.dry_run {
+        return change.show_plan(api, &Format::for_people()).await;
+    }
+    let code = Box::pin(change.carry_out(api, flags.basis.as_deref(), flags.wait)).await?;
+    if flags.no_deploy && code == 0 {
+        to_stderr(&[Line::text("The services get the change with the next deploy.")]);
+    }
+    Ok(code)
+}

@@ -1,0 +1,107 @@
+//! Lists and changes the variables of a stack.
+
+use axum::Json;
+use axum::extract::State;
+use skep_access::Intent;
+use skep_api::stack::{DeployReply, VariableList, VariableRow};
+use skep_model::stack::plan::StackPlan;
+use skep_model::stack::variables::{MAX_BYTES, VariableChange};
+use skep_node::Accepted;
+use skep_store::View;
+use skep_translate::local_variables;
+
+use super::deploy::{BASIS, plan_of, reply, submit};
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::{Params, Path, RawJson};
+use crate::route::{Need, Route, doc, get, post};
+use crate::state::ServerState;
+
+/// JSON may need six bytes for one.
+const MAX_REQUEST_BYTES: usize = 8 * MAX_BYTES;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/stacks/{name}/variables", Need::Stack, list)
+            .unaudited()
+            .manual(doc("Lists a stack's variables, and those of its env files.").returns::<VariableList>()),
+        post("/skep/stacks/{name}/variables", Need::Stack, change).body(MAX_REQUEST_BYTES).manual(
+            doc("Changes variables as a revision. A stack without files only keeps them, and the revision is 0.")
+                .query("basis", BASIS)
+                .takes::<VariableChange>()
+                .returns::<DeployReply>(),
+        ),
+        post("/skep/stacks/{name}/variables/plan", Need::Stack, plan)
+            .only_reads()
+            .unaudited()
+            .body(MAX_REQUEST_BYTES)
+            .manual(
+                doc("Returns what a change of variables would do.").takes::<VariableChange>().returns::<StackPlan>(),
+            ),
+    ]
+}
+
+async fn list(State(state): State<ServerState>, Path(name): Path<String>) -> Result<Json<VariableList>> {
+    let view = state.node().view()?;
+    Ok(Json(skep_os::blocking(move || describe(&view, &name)).await))
+}
+
+fn describe(view: &View, stack: &str) -> VariableList {
+    let mut list = VariableList::default();
+    for (name, variable) in view.stack_variables(stack) {
+        let (secret, origin) = (variable.is_secret, String::new());
+        list.variables.push(VariableRow { name, value: (!secret).then_some(variable.value), secret, origin });
+    }
+    if let Some(revision) = view.current_files(stack) {
+        list.revision = revision.number;
+        for (name, local) in local_variables(&revision.source) {
+            let value = local.is_public(&name, revision).then_some(local.value);
+            list.variables.push(VariableRow { name, value, secret: false, origin: local.origin });
+        }
+    }
+    list.variables.sort_by(|a, b| a.name.cmp(&b.name));
+    list.variables.dedup_by(|later, first| later.name == first.name);
+    list
+}
+
+/// The decoder's text could quote a value.
+fn decode(RawJson(body): RawJson) -> Result<VariableChange> {
+    serde_json::from_slice(&body)
+        .map_err(|_| ApiError::invalid(r#"invalid body: use {"Set": {"NAME": "text"}, "Unset": ["NAME"]}"#))
+}
+
+fn storing(door: &Door, stack: &str, change: VariableChange, query: &Params) -> Intent {
+    let (author, basis) = (door.author().name().to_owned(), query.text("basis").to_owned());
+    Intent::StoreVariables { stack: stack.to_owned(), change: Box::new(change), author, basis }
+}
+
+async fn plan(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    body: RawJson,
+) -> Result<Json<StackPlan>> {
+    let change = decode(body)?;
+    if let Some(ready) = state.deployer().prepare_variables(&state, &door.author(), &name, &change).await? {
+        return plan_of(&state, &door, ready, &query).await.map(Json);
+    }
+    let plan = state.node().plan(&door.caller(), &name, &storing(&door, &name, change, &query)).await;
+    plan.map(Json).map_err(|error| door.error(error))
+}
+
+async fn change(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    body: RawJson,
+) -> Result<Json<DeployReply>> {
+    let change = decode(body)?;
+    if let Some(ready) = state.deployer().prepare_variables(&state, &door.author(), &name, &change).await? {
+        return submit(&state, &door, ready, &query).await.map(Json);
+    }
+    let mut stored = door.write(storing(&door, &name, change, &query)).await?;
+    let Some(revision) = stored.revisions.pop() else { return Ok(Json(DeployReply::default())) };
+    reply(&state, Accepted { revision, warnings: stored.warnings }).map(Json)
+}

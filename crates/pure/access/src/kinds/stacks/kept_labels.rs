@@ -1,0 +1,45 @@
+//! A domain or a schedule that was set by hand stays until the file changes that label, as a scaled count does.
+
+use std::collections::BTreeMap;
+
+use skep_model::proxy::HTTP_LABEL;
+use skep_model::service::ServiceSpec;
+use skep_model::stack::StackService;
+
+/// Each with the labels below it. The schedules of backups outlive a deploy in their own record.
+const KEPT: [&str; 3] = [HTTP_LABEL, "skep.domains", "skep.cron"];
+
+fn in_file(entry: &StackService, key: &str) -> Option<String> {
+    entry.declared_labels.get(key).cloned().unwrap_or_else(|| entry.spec.labels.get(key).cloned())
+}
+
+/// Returns [`StackService::declared_labels`] of a live service. `entries` are from its last revisions, the newest first.
+pub(super) fn of_live(spec: &ServiceSpec, entries: &[&StackService]) -> BTreeMap<String, Option<String>> {
+    let by_hand = |(key, value): (&String, &String)| {
+        let written = entries.iter().find(|entry| entry.spec.labels.get(key) == Some(value));
+        let declared = in_file(written.or(entries.first())?, key);
+        (declared.as_ref() != Some(value)).then(|| (key.clone(), declared))
+    };
+    spec.labels.iter().filter(|(key, _)| KEPT.iter().any(|kept| key.starts_with(kept))).filter_map(by_hand).collect()
+}
+
+/// Copies the labels that stay from `base` to a file's entry. Returns a warning for each label that is not as one of
+/// the two has it.
+pub(super) fn keep(base: &StackService, entry: &mut StackService) -> Vec<String> {
+    let name = &base.spec.name;
+    let mut warnings = Vec::new();
+    for (key, declared) in &base.declared_labels {
+        let Some(value) = base.spec.labels.get(key) else { continue };
+        let wished = entry.spec.labels.get(key);
+        if wished == declared.as_ref() {
+            entry.spec.labels.insert(key.clone(), value.clone());
+            entry.declared_labels.insert(key.clone(), declared.clone());
+            warnings
+                .push(format!("{name} keeps the label {key}={value}, which was set by hand: write it into the file"));
+        } else if wished != Some(value) {
+            warnings
+                .push(format!("{name} loses the label {key}={value}, which was set by hand: the file has changed it"));
+        }
+    }
+    warnings
+}

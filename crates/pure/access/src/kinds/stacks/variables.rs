@@ -1,0 +1,155 @@
+//! Changes a stack's variables (ADR 0051). Such a change releases nothing else, and runs no job.
+
+use std::collections::BTreeSet;
+
+use skep_model::automation::cron::is_one_off;
+use skep_model::resource::{Resource, ResourceKey};
+use skep_model::service::ServiceSpec;
+use skep_model::stack::variables::{KeptVariables, VariableChange, Variables, differences, name_at};
+use skep_model::stack::{Content, DataStep, Origin, Source, Stack};
+use skep_model::storage::holds_data;
+use skep_store::{Change, Format, View};
+
+use super::present::Present;
+use super::revisions::{self, Draft};
+use super::{selection, steps};
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::intent::Deployment;
+use crate::request::Request;
+
+pub fn origin_of_change(before: &Variables, after: &Variables) -> Origin {
+    Origin::Variables { names: differences(before, after).into_iter().map(|(name, _)| name.to_owned()).collect() }
+}
+
+/// Changes the variables, and no service.
+pub(crate) fn store(
+    request: &Request<'_>,
+    stack: &str,
+    change: &VariableChange,
+    author: &str,
+    basis: &str,
+) -> Result<Admitted> {
+    let (view, present) = (request.view, Present::open(request, stack, basis)?);
+    let before = view.stack_variables(stack);
+    let variables = change.apply(&before).map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    let Some(current) = view.current_files(stack) else {
+        let mut admitted = request.admit_as("stack.variables", stack, Vec::from_iter(keep(view, stack, variables)));
+        // This changes nothing, and is refused if a deploy has come before it.
+        admitted.batch.changes.push(match &present.stored {
+            Some(stored) => view.put(stored.with_status(stored.status.clone())),
+            None => Change::Delete { key: ResourceKey::of::<Stack>(stack), version: 0 },
+        });
+        return Ok(admitted);
+    };
+    check_is_idle(&present)?;
+    if present.coming.is_some() {
+        return Err(Denied::BadRequest(format!(
+            "{stack} is being deployed, and a failure would undo the change: try again after that"
+        )));
+    }
+    let draft = Draft {
+        origin: origin_of_change(&before, &variables),
+        author,
+        content: selection::unchanged(&present),
+        source: &Source { variables, ..current.source.clone() },
+        takes_back_writers: false,
+        data_step: DataStep::default(),
+        starts: Vec::new(),
+    };
+    Ok(steps::first_batch(request, vec![revisions::propose(request, &present, &present.base(), draft)?]))
+}
+
+/// Records the variables of a stack that has no revision.
+pub(super) fn keep(view: &View, stack: &str, variables: Variables) -> Option<Change> {
+    if variables.is_empty() {
+        // Version 0 has the batch refused if variables were stored meanwhile.
+        let is_guarded = view.format() >= Format::THIRD && view.current_files(stack).is_none();
+        let guard = is_guarded.then(|| Change::Delete { key: ResourceKey::of::<KeptVariables>(stack), version: 0 });
+        return view.delete::<KeptVariables>(stack).or(guard);
+    }
+    Some(view.put(Resource::new(stack, KeptVariables { variables })))
+}
+
+/// A new revision would end a rollback or a restore halfway. A deploy that is under way goes on in it.
+fn check_is_idle(present: &Present<'_>) -> Result<()> {
+    let is_busy =
+        present.stored.as_ref().is_some_and(|stored| !stored.spec.is_edited && stored.spec.is_busy(stored.status));
+    if is_busy && present.coming.is_none_or(|coming| matches!(coming.data_step, DataStep::Restore(_))) {
+        return Err(Denied::BadRequest(format!(
+            "the stack {} is being rolled back: try again after that",
+            present.name
+        )));
+    }
+    Ok(())
+}
+
+/// A deploy must not undo a change that came after its files were loaded.
+pub(super) fn check_are_current(view: &View, deployment: &Deployment) -> Result<()> {
+    let loaded = deployment.with_old_variables.as_ref().unwrap_or(&deployment.wish);
+    if loaded.source.variables != view.stack_variables(&loaded.name) {
+        // With this kind of error a followed branch tries again.
+        return Err(Denied::Internal(format!("the variables of {} have just changed: try again", loaded.name)));
+    }
+    Ok(())
+}
+
+/// Limits `content` to the services that differ from `old`, which the same files give with the old variables.
+/// Returns their names.
+pub(super) fn limit(
+    present: &Present<'_>,
+    old: &Content,
+    content: &mut Content,
+    warnings: &mut Vec<String>,
+) -> Result<BTreeSet<String>> {
+    check_is_idle(present)?;
+    let running = selection::unchanged(present);
+    let mut chosen = BTreeSet::new();
+    for (name, entry) in content.services.iter().filter(|(name, entry)| old.services.get(*name) != Some(entry)) {
+        let short_name = entry.spec.short_name();
+        let has_run_once =
+            present.live.get(name.as_str()).is_some_and(|service| super::chores::runs_once(present.view, service));
+        let Some(live) = running.services.get(name).filter(|_| !is_one_off(&entry.spec) && !has_run_once) else {
+            warnings.push(format!("{short_name} does not run now, and gets the change with the next deploy"));
+            continue;
+        };
+        let is_like = |other: &ServiceSpec| essence(other) == essence(&live.spec);
+        if !is_like(&entry.spec) && !old.services.get(name).is_some_and(|old| is_like(&old.spec)) {
+            return Err(Denied::BadRequest(format!(
+                "nothing was changed, because more than the variables would change in {short_name}: it was edited by \
+                 hand, or an earlier change still waits for a deploy. Deploy the stack first, or add --no-deploy"
+            )));
+        }
+        if entry.spec.task.mounts().any(|mount| !mount.read_only && holds_data(mount))
+            && passwords(&live.spec) != passwords(&entry.spec)
+        {
+            warnings
+                .push(format!("if {short_name} is a database, its data has the old password: change it in there too"));
+        }
+        chosen.insert(name.clone());
+    }
+    selection::keep_others(present, &chosen, content).map(|()| chosen)
+}
+
+/// Leaves out the parts that follow from the caller and the flags of a deploy.
+fn essence(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.task.force_update = 0;
+    (spec.update, spec.rollback, spec.rollback_chosen_by) = (None, None, None);
+    spec.task.containers_mut().for_each(|(_, container)| container.pull_auth = None);
+    spec
+}
+
+fn passwords(spec: &ServiceSpec) -> Vec<&str> {
+    let container = &spec.task.container;
+    let is_password = |name: &str| name.to_ascii_uppercase().contains("PASSWORD");
+    let secrets =
+        container.secrets.iter().filter(|used| is_password(&used.file.name)).map(|used| used.secret_id.as_str());
+    container.env.iter().map(String::as_str).filter(|line| is_password(line)).chain(secrets).collect()
+}
+
+/// An older worker would mount a secret variable as a file.
+pub(super) fn has_secret_ones(content: &Content) -> bool {
+    let containers = content.services.values().flat_map(|entry| entry.spec.task.containers());
+    containers.flat_map(|container| &container.secrets).any(|used| name_at(&used.file.name).is_some())
+}

@@ -1,0 +1,219 @@
+//! Brings the stack's own variables into a project (ADR 0051).
+//!
+//! A secret one is loaded as a placeholder, so no message or spec can have its value. At the end the value is put into
+//! secrets, and each variable of a container that has it becomes a secret.
+
+use std::collections::BTreeMap;
+
+use skep_compose::{Files, Node, Problem, Role};
+use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
+use skep_model::stack::Source;
+use skep_model::stack::variables::{SECRET_FOLDER, VariableChange, Variables};
+use skep_model::stack::wish::{BlobWish, StackWish};
+use skep_model::task::FileTarget;
+use skep_model::text::nearest;
+
+use crate::build::Build;
+use crate::bundle::Bundle;
+use crate::input::{Input, Result};
+use crate::names;
+use crate::source::local_variables;
+
+/// A placeholder is this, the name, and [`END`]. It has no character at which a command or a mount is split.
+const BEGIN: &str = "skep-secret-variable-";
+const END: &str = "-placeholder";
+/// Limit of the secret values in all their uses together.
+const MAX_REVEALED_BYTES: usize = 8 << 20;
+
+/// Returns [`skep_compose::Options::overrides`].
+pub(crate) fn overrides(bundle: &Bundle) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::new();
+    for (name, variable) in &bundle.stack_variables {
+        let value = if variable.is_secret { format!("{BEGIN}{name}{END}") } else { variable.value.clone() };
+        values.insert(name.clone(), value);
+    }
+    values
+}
+
+/// Returns the text before the first placeholder, its name, and the text after it.
+fn split(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = text.split_once(BEGIN)?;
+    rest.split_once(END).map(|(name, after)| (before, name, after))
+}
+
+/// Refuses a secret variable in a place that every role can read.
+pub(crate) fn check_places(input: &Input<'_>) -> Result<()> {
+    check_below(input, &input.project.root, &mut Vec::new())
+}
+
+fn check_below<'a>(input: &Input<'_>, node: &'a Node, keys: &mut Vec<&'a str>) -> Result<()> {
+    match keys[..] {
+        ["services", _, "environment"] | ["services", _, "pre_start", "environment"] | ["secrets", _, "content"] => {
+            return Ok(());
+        }
+        [key] | [_, _, key] if key.starts_with("x-") => return Ok(()),
+        _ => {}
+    }
+    if let Some((_, name, _)) = node.as_str().and_then(split) {
+        let message = format!(
+            "{name} is secret, and every role could read it here. Pass it under `environment` or `secrets`; \
+             a command with `sh -c` reads it as $${name}. After `skep env unset {name}` it can be set as a public one"
+        );
+        return Err(input.refuse(node, message));
+    }
+    node.items().iter().try_for_each(|item| check_below(input, item, keys))?;
+    for (key, entry) in node.entries() {
+        keys.push(key);
+        check_below(input, entry, keys)?;
+        keys.pop();
+    }
+    Ok(())
+}
+
+/// Replaces the placeholders, which are left only in variables and secrets.
+pub(crate) fn reveal(input: &Input<'_>, wish: &mut StackWish, builds: &mut [Build]) -> Result<()> {
+    let variables = &input.bundle.stack_variables;
+    if !variables.values().any(|variable| variable.is_secret) {
+        return Ok(());
+    }
+    move_into_secrets(input, wish);
+    let mut budget = MAX_REVEALED_BYTES;
+    let value = |name: &str| variables.get(name).map_or("", |variable| &variable.value);
+    for secret in wish.secrets.values_mut() {
+        let is_template = secret.templating.is_some();
+        let text =
+            |name: &str| Ok(if is_template { crate::template::literal(value(name)) } else { value(name).to_owned() });
+        fill_in(&mut secret.data, &mut budget, &text)?;
+    }
+    let for_build = |name: &str| {
+        let known = Some(value(name).to_owned()).filter(|value| !value.is_empty());
+        known.or_else(|| input.reader.variable(name)).ok_or_else(|| {
+            Problem::new(format!(
+                "a build needs {name}, which is secret and never leaves the swarm: export it here, or deploy from git"
+            ))
+        })
+    };
+    builds
+        .iter_mut()
+        .flat_map(|build| build.secrets.values_mut())
+        .try_for_each(|data| fill_in(data, &mut budget, &for_build))
+}
+
+fn move_into_secrets(input: &Input<'_>, wish: &mut StackWish) {
+    for service in wish.services.values_mut() {
+        for line in service.spec.task.container.env.extract_if(.., |line| split(line).is_some()) {
+            let (variable, value) = line.split_once('=').unwrap_or_default();
+            let name = names::of_part(&service.spec.name, variable);
+            let templating = value.contains("{{").then(|| TEMPLATING_GOLANG.to_owned());
+            let labels = input.labels(&Node::default());
+            wish.secrets.insert(name.clone(), BlobWish { labels, data: SecretBytes(value.into()), templating });
+            let target = format!("{SECRET_FOLDER}{variable}");
+            service
+                .secrets
+                .push((name, FileTarget { name: target, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o400 }));
+        }
+    }
+}
+
+fn fill_in(data: &mut SecretBytes, budget: &mut usize, value_of: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    let Ok(mut rest) = std::str::from_utf8(&data.0) else { return Ok(()) };
+    let too_large = || Problem::new(format!("the uses of secret variables exceed {} MiB", MAX_REVEALED_BYTES >> 20));
+    let mut filled = String::new();
+    while let Some((before, name, after)) = split(rest) {
+        let value = value_of(name)?;
+        *budget = budget.checked_sub(value.len()).ok_or_else(too_large)?;
+        filled.extend([before, &value]);
+        rest = after;
+    }
+    data.0 = (filled + rest).into_bytes();
+    Ok(())
+}
+
+/// Warns of the stack's variables that hide other values, and of those that have no effect.
+pub(crate) fn warn(input: &Input<'_>, source: &Source) {
+    if source.variables.is_empty() {
+        return;
+    }
+    let local = local_variables(source);
+    let mut warnings = input.warnings.borrow_mut();
+    for (name, variable) in &source.variables {
+        let from_env_file =
+            |(_, service): (&str, &Node)| service.find(&["environment", name]).is_some_and(|value| value.is_private);
+        if !input.reader.was_asked(name) && !input.project.services().any(from_env_file) {
+            warnings.push(Problem::new(format!(
+                "the stack's variable {name} reaches no service: write `{name}: ${{{name}}}` under `environment`"
+            )));
+        } else if let Some(hidden) = local.get(name).filter(|local| local.value != variable.value) {
+            warnings.push(Problem::new(format!(
+                "the stack's variable {name} wins over the value in {}, until `skep env unset {name}`",
+                hidden.origin
+            )));
+        }
+    }
+}
+
+/// Refuses a deploy without `.env`, as from a new clone, if the services would lose variables of the last one.
+pub(crate) fn check_missing_file(input: &Input<'_>) -> Result<()> {
+    let bundle = input.bundle;
+    // A stack without variables of its own gets Compose's warnings instead.
+    let has_no_file = input.project.files.iter().all(|file| file.role != Role::Variables);
+    let may_lack_it = has_no_file && !bundle.stack_variables.is_empty() && bundle.earlier_source.is_some();
+    if !input.project.lacks_env_file && !may_lack_it {
+        return Ok(());
+    }
+    let Some(earlier) = &bundle.earlier_source else {
+        let names =
+            Vec::from_iter(bundle.stack_variables.keys().chain(bundle.env_file_variables.keys()).cloned()).join(", ");
+        input.warnings.borrow_mut().push(Problem::new(format!(".env is missing, so `env_file` gives only {names}")));
+        return Ok(());
+    };
+    let is_given =
+        |name: &str| bundle.stack_variables.contains_key(name) || bundle.env_file_variables.contains_key(name);
+    let is_read = |origin: &str| input.project.files.iter().any(|file| file.path == bundle.path_of(origin));
+    let mut lost = local_variables(earlier);
+    lost.retain(|name, local| local.is_from_file && !is_read(&local.origin) && !is_given(name));
+    lost.retain(|name, _| {
+        input.project.lacks_env_file || (input.reader.was_asked(name) && input.reader.variable(name).is_none())
+    });
+    if lost.is_empty() {
+        return Ok(());
+    }
+    Err(Problem::new(format!(
+        ".env is missing, so the services would lose {}. Bring the file along, or give its variables to the stack \
+         with `skep env set --from .env`. An empty .env drops them",
+        Vec::from_iter(lost.into_keys()).join(", ")
+    )))
+}
+
+/// Refuses to set a name that env files disagree on, or to unset one that the stack does not have. Returns a warning
+/// for each name whose value in a file counts again.
+pub fn check_change(source: Option<&Source>, variables: &Variables, change: &VariableChange) -> Result<Vec<String>> {
+    let local = source.map(local_variables).unwrap_or_default();
+    let mut warnings = Vec::new();
+    for (name, local) in
+        local.iter().filter(|(name, _)| change.set.contains_key(*name) && !variables.contains_key(*name))
+    {
+        if let Some(other) = &local.differs_in {
+            return Err(Problem::new(format!(
+                "nothing was changed, because {} and {other} have different values for {name}, and the stack's \
+                 would replace both. Write {name}=${{OTHER_NAME}} into one of them, and set that",
+                local.origin
+            )));
+        }
+    }
+    for name in &change.unset {
+        let origin = local.get(name).map(|local| &local.origin);
+        if variables.contains_key(name) {
+            warnings.extend(origin.map(|origin| format!("{name} gets its value from {origin} again")));
+            continue;
+        }
+        return Err(Problem::new(match (origin, nearest(name, variables.keys().map(String::as_str))) {
+            (Some(origin), _) => {
+                format!("{name} comes from {origin}: remove it there and deploy, or set it to an empty value")
+            }
+            (None, Some(other)) => format!("the stack has no variable {name}. Did you mean {other}?"),
+            (None, None) => format!("the stack has no variable {name}; `skep env ls` lists them"),
+        }));
+    }
+    Ok(warnings)
+}
