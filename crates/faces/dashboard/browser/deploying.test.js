@@ -114,7 +114,8 @@ test("a rollout is followed live, its failure shows the output, and no list show
   await look("rolled-back");
   for (const [title, row] of Object.entries({ Stacks: "tr", Overview: "section" })) {
     await open(title);
-    await sees("blog_migrate", `${row}:has(a:text-is("blog")):has(.badge:is(.warning, .bad))`);
+    await sees("blog", `${row}:has(a:text-is("blog")):has(.badge:is(.warning, .bad))`);
+    await sees("blog_migrate");
   }
 });
 

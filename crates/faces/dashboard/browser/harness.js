@@ -62,11 +62,31 @@ export async function soon(script, text) {
   }
 }
 
+/** The pages that are tabs of an entry of the menu. */
+const GROUPS = {
+  Services: ["Tasks", "Automation"],
+  Secrets: ["Configs", "Registries"],
+  Alerts: ["Timeline", "Audit"],
+  Nodes: ["Networks", "Containers", "Images", "Disks"],
+  Settings: ["Accounts", "Tokens", "Exposure"],
+};
+
 /** @param {string} title */
-export const open = (title) =>
-  page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name: title }).click();
+export async function open(title) {
+  /** @type {(list: string, name: string) => Promise<void>} */
+  const click = (list, name) => page.getByRole("navigation", { name: list }).getByRole("link", { name }).click();
+  const [entry] = Object.entries(GROUPS).find(([, titles]) => titles.includes(title)) ?? [title];
+  await click("Pages", entry);
+  if (entry !== title) await click("Group", title);
+}
 /** @param {string} name */
-export const follow = (name) => page.locator("main").getByRole("link", { name, exact: true }).first().click();
+export const follow = (name) =>
+  page
+    .locator("main")
+    .getByRole("link", { name, exact: true })
+    .and(page.locator(':not([aria-label="Group"] *)'))
+    .first()
+    .click();
 /** @param {string} name */
 export const press = (name) => page.getByRole("button", { name, exact: true }).click();
 /** @param {string | RegExp} text */

@@ -6,7 +6,7 @@ import { html, redraw, screen } from "./lib/html.js";
 import { useLoad } from "./lib/load.js";
 import { hashPath } from "./lib/place.js";
 import { swarm, watch } from "./lib/swarm.js";
-import { focusMain, Menu, pages } from "./menu.js";
+import { focusMain, Menu, pages, relatedPages } from "./menu.js";
 import { Overview } from "./pages/overview.js";
 import { applyTheme, resume, SignIn } from "./pages/session.js";
 import { failure, loading, missing } from "./parts/basics.js";
@@ -65,7 +65,7 @@ function Frame() {
     <${Menu} current=${name} search=${() => setSearching(true)} />
     <main tabindex="-1" class=${swarm.connected ? "" : "stale"}>
       ${swarm.Index > 0 && !swarm.connected && failure("The manager does not answer. This is the last known state.")}
-      ${swarm.Index ? page : loading()}
+      ${path.length === 0 && relatedPages(name)} ${swarm.Index ? page : loading()}
       ${overlays()} ${isSearching && html`<${Search} onClose=${() => setSearching(false)} />`}
     </main>`;
 }

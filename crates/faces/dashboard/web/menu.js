@@ -14,64 +14,67 @@ import { icon } from "./parts/icons.js";
  * @property {boolean} [needsAdmin]
  */
 
-/** @type {[string, Page[]][]} */
+/**
+ * The menu has the first page of each group. The others are tabs beside it.
+ * @type {Page[][]}
+ */
 const GROUPS = [
-  ["", [{ title: "Overview", icon: "LayoutDashboard" }]],
+  [{ title: "Overview", icon: "LayoutDashboard" }],
+  [{ title: "Stacks", icon: "Layers" }],
   [
-    "Applications",
-    [
-      { title: "Stacks", icon: "Layers" },
-      { title: "Services", icon: "Boxes" },
-      { title: "Tasks", icon: "Box" },
-      { title: "Automation", icon: "CalendarClock" },
-      { title: "Domains", icon: "Globe" },
-    ],
+    { title: "Services", icon: "Boxes" },
+    { title: "Tasks", icon: "Box" },
+    { title: "Automation", icon: "CalendarClock" },
+  ],
+  [{ title: "Domains", icon: "Globe" }],
+  [{ title: "Volumes", icon: "Database" }],
+  [{ title: "Backups", icon: "Archive" }],
+  [
+    { title: "Secrets", icon: "Lock" },
+    { title: "Configs", icon: "FileCog" },
+    { title: "Registries", icon: "KeyRound" },
+  ],
+  [{ title: "Logs", icon: "ScrollText" }],
+  [
+    { title: "Alerts", icon: "Bell" },
+    { title: "Timeline", icon: "Activity" },
+    { title: "Audit", icon: "ListChecks", needsAdmin: true },
   ],
   [
-    "Data",
-    [
-      { title: "Volumes", icon: "Database" },
-      { title: "Backups", icon: "Archive" },
-      { title: "Secrets", icon: "Lock" },
-      { title: "Configs", icon: "FileCog" },
-    ],
+    { title: "Nodes", icon: "Server" },
+    { title: "Networks", icon: "Network" },
+    { title: "Containers", icon: "Container" },
+    { title: "Images", icon: "Disc3" },
+    { title: "Disks", icon: "HardDrive" },
   ],
   [
-    "Activity",
-    [
-      { title: "Timeline", icon: "Activity" },
-      { title: "Logs", icon: "ScrollText" },
-      { title: "Alerts", icon: "Bell" },
-      { title: "Audit", icon: "ListChecks", needsAdmin: true },
-    ],
+    { title: "Settings", icon: "Settings", needsAdmin: true },
+    { title: "Accounts", icon: "Users", needsAdmin: true },
+    { title: "Tokens", icon: "KeyRound", needsAdmin: true },
+    { title: "Exposure", icon: "CircleAlert", needsAdmin: true },
   ],
-  [
-    "Hosts",
-    [
-      { title: "Nodes", icon: "Server" },
-      { title: "Networks", icon: "Network" },
-      { title: "Containers", icon: "Container" },
-      { title: "Images", icon: "Disc3" },
-      { title: "Disks", icon: "HardDrive" },
-    ],
-  ],
-  [
-    "Administration",
-    [
-      { title: "Accounts", icon: "Users", needsAdmin: true },
-      { title: "Tokens", icon: "KeyRound", needsAdmin: true },
-      { title: "Exposure", icon: "CircleAlert", needsAdmin: true },
-      { title: "Settings", icon: "Settings", needsAdmin: true },
-    ],
-  ],
-  ["", [{ title: "Profile", icon: "CircleUser" }]],
+  [{ title: "Profile", icon: "CircleUser" }],
 ];
 
 /** @param {Page} page */
 const mayOpen = (page) => !page.needsAdmin || isAdmin();
 
 /** The pages that the user's role may open. */
-export const pages = () => GROUPS.flatMap(([, members]) => members).filter(mayOpen);
+export const pages = () => GROUPS.flat().filter(mayOpen);
+
+/** @param {string} name of a page in the URL */
+const groupOf = (name) => GROUPS.find((group) => group.some(({ title }) => title.toLowerCase() === name)) ?? [];
+
+/** @param {string} current */
+export function relatedPages(current) {
+  const links = groupOf(current)
+    .filter(mayOpen)
+    .map(
+      ({ title }) =>
+        html`<a href="#/${title.toLowerCase()}" aria-current=${title.toLowerCase() === current && "page"}>${title}</a>`,
+    );
+  return links.length > 1 && html`<nav class="row tabs" aria-label="Group">${links}</nav>`;
+}
 
 export const focusMain = () => document.querySelector("main")?.focus({ preventScroll: true });
 
@@ -80,13 +83,12 @@ export function Menu({ current, search }) {
   const [isOpen, setOpen] = useState(false);
   /** @param {Page} page */
   const item = ({ title, icon: shape }) => html`
-    <a href="#/${title.toLowerCase()}" aria-current=${title.toLowerCase() === current && "page"}>
+    <a href="#/${title.toLowerCase()}" aria-current=${title === groupOf(current)[0]?.title && "page"}>
       ${icon(shape)}${title} ${title === "Alerts" && swarm.Alerts.size > 0 && tonedBadge(`${swarm.Alerts.size}`, "bad")}
     </a>`;
-  const groups = GROUPS.filter(([, members]) => members.some(mayOpen)).map(
-    ([title, members]) =>
-      html`<div>${title && html`<small>${title}</small>`}${members.filter(mayOpen).map(item)}</div>`,
-  );
+  const items = GROUPS.map(([first]) => first)
+    .filter(mayOpen)
+    .map(item);
   return html`
     <header class="side">
       <button type="button" class="unseen" onClick=${focusMain}>Skip the menu</button>
@@ -97,6 +99,6 @@ export function Menu({ current, search }) {
       <button type="button" class="opener" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>
         ${icon("Menu")}Menu
       </button>
-      <nav aria-label="Pages" onClick=${() => setOpen(false)}>${groups}</nav>
+      <nav aria-label="Pages" onClick=${() => setOpen(false)}><div>${items.slice(0, -1)}</div><div>${items.at(-1)}</div></nav>
     </header>`;
 }

@@ -56,3 +56,8 @@ fn the_dashboard_shows_traffic_the_timeline_and_silences() {
 fn the_dashboard_shows_pods_and_kubernetes_workloads() {
     run("pods");
 }
+
+#[test]
+fn the_dashboard_does_the_chores() {
+    run("chores");
+}

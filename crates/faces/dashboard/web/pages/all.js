@@ -8,6 +8,7 @@ export { Containers, Disks, Images } from "./hosts.js";
 export { Domains, Networks } from "./networks.js";
 export { Nodes } from "./nodes.js";
 export { Overview } from "./overview.js";
+export { Registries } from "./registries.js";
 export { Configs, Secrets } from "./secrets.js";
 export { Services } from "./services.js";
 export { Profile } from "./session.js";

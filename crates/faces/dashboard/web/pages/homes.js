@@ -19,6 +19,7 @@ import {
 } from "../parts/basics.js";
 import { action } from "../parts/dialog.js";
 import { previewedAction } from "../parts/previews.js";
+import { policyAction } from "../parts/protection.js";
 import { dateColumn, sizeColumn, table } from "../parts/table.js";
 
 /** @param {{ Bytes: number | null }} object */
@@ -106,7 +107,7 @@ function backupSection({ Name, Stack, Backup }) {
   const snapshots = html`<${Snapshots} key=${Name} query=${url`volume=${Name}`} trigger=${Backup?.LastGood?.ID} />`;
   const runs = html`<h2>Recent runs</h2><${Runs} volume=${Name} trigger=${swarm.Index} />`;
   return html`
-    <h2>Backups</h2>
+    <div class="row"><h2>Backups</h2><span class="end">${mayChange(Stack) && policyAction({ Name })}</span></div>
     ${Backup ? backupState(Backup) : html`<p class="card dim">${hint}</p>`}
     ${backupTarget() && [mayChange(Stack) && snapshots, runs]}`;
 }

@@ -1,10 +1,11 @@
 // The swarm's networks, and the proxy's routes and certificates.
-import { STACK_LABEL } from "../lib/api.js";
+import { isAdmin, STACK_LABEL } from "../lib/api.js";
 import { byName, count, date } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
 import { badge, commas, empty, failure, heading, serviceLink, stackLink } from "../parts/basics.js";
+import { addDomain } from "../parts/sites.js";
 import { table } from "../parts/table.js";
 import { routeTraffic, trafficTable } from "../parts/traffic.js";
 
@@ -65,10 +66,10 @@ export function Domains() {
   const { data, error } = useGet("/skep/proxy", swarm.Index);
   if (data && data.Certificates.length + data.Routers.length + data.Warnings.length === 0) {
     const advice = html`A service with the label <code>skep.http=shop.example.com</code> gets a route and a certificate.`;
-    return [heading("Domains"), empty("Globe", "There are no domains.", advice)];
+    return [heading("Domains", isAdmin() && addDomain()), empty("Globe", "There are no domains.", advice)];
   }
   return [
-    heading("Domains"),
+    heading("Domains", isAdmin() && addDomain()),
     failure(data?.Warnings.join("\n")),
     swarm.Traffic.size > 0 && [html`<h2>Traffic</h2>`, trafficTable(routeTraffic())],
     html`<h2>Certificates</h2>`,

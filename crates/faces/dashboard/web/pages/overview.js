@@ -1,9 +1,11 @@
 // The picture: every node with its tasks, and what is wrong.
 import { useMemo } from "preact/hooks";
+import { get } from "../lib/api.js";
 import { byName, bytes, colour, count, percent } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
+import { useLoad } from "../lib/load.js";
 import { nodes, services, stacks, swarm, tasksBy, used } from "../lib/swarm.js";
-import { ago, badge, heading, healthBadge, link, meter, nodeLink } from "../parts/basics.js";
+import { ago, badge, commas, heading, healthBadge, link, meter, nodeLink, prose } from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
 import { newStackLink, noStacks } from "../stacks/new.js";
 
@@ -30,7 +32,7 @@ export function Overview({ path: [marked = ""] }) {
     </select>`;
   const waiting = html`<section class="card stack"><h3>Without a node</h3>${tiles(tasksOf(""), marked)}</section>`;
   return html`
-    ${heading("Overview", swarm.Services.size > 0 && newStackLink())} ${problems()}
+    ${heading("Overview", swarm.Services.size > 0 && newStackLink())} <${Problems} />
     ${swarm.Services.size === 0 ? noStacks() : totals()}
     ${swarm.Stacks.size > 0 && html`<h2>Stacks</h2><div class="grid">${stackCards()}</div>`}
     <div class="row"><h2>Nodes</h2><span class="end">${swarm.Services.size > 0 && highlight}</span></div>
@@ -45,15 +47,16 @@ export function Overview({ path: [marked = ""] }) {
 const worstFirst = (a, b) => WORST_FIRST.indexOf(a.Health.Tone) - WORST_FIRST.indexOf(b.Health.Tone);
 
 /**
- * Counts the objects in each state, the worst first. The text has the tone of the worst.
+ * Counts the objects in each state, the worst first.
  * @param {{ Health: Health }[]} objects
  */
 function states(objects) {
   const all = objects.toSorted(worstFirst).map((object) => object.Health);
-  const counts = [...new Set(all.map((health) => health.State))].map(
-    (state) => `${all.filter((health) => health.State === state).length}\u00a0${state}`,
-  );
-  return html`<small class=${all[0]?.Tone}>${counts.join(", ")}</small>`;
+  const counts = [...new Set(all.map((health) => health.State))].map((state) => {
+    const alike = all.filter((health) => health.State === state);
+    return html`<small class=${alike[0].Tone}>${alike.length}\u00a0${state}</small>`;
+  });
+  return html`<small>${commas(counts)}</small>`;
 }
 
 function totals() {
@@ -62,7 +65,7 @@ function totals() {
     <a class="card" href="#/${title.toLowerCase()}"><span class="dim">${title}</span>${icon(shape)}<b>${total}</b>${detail}</a>`;
   /** @type {(total: number, well: number, state: string, tone: Tone) => Content} */
   const share = (total, well, state, tone) =>
-    html`<small class=${well === total ? "good" : tone}>${well} ${state}${well < total && `, ${total - well} not`}</small>`;
+    html`<small class=${well > 0 && "good"}>${well} ${state}${well < total && html`, <small class=${tone}>${total - well} not</small>`}</small>`;
   const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length + swarm.UnlistedRunning;
   const tasks = swarm.Tasks.size + swarm.UnlistedTasks;
   const ready = nodes().filter((node) => node.State === "ready").length;
@@ -81,21 +84,40 @@ function stackCards() {
     <section key=${Name} class="card stack tight">
       <div class="row"><h3>${link(url`#/stacks/${Name}`, Name)}</h3><span class="end">${healthBadge(Health)}</span></div>
       <small>${Running} of ${count(Desired, "task")} · ${Revision > 0 && `revision ${Revision} · `}${ago(DeployedAt)}</small>
-      ${Health.Summary && html`<small>${Health.Summary}</small>`}
+      ${Health.Summary && !hasBanner(Name) && html`<small>${prose(Health.Summary)}</small>`}
     </section>`;
   return stacks().sort(worstFirst).slice(0, MAX_STACKS).map(card);
 }
 
+/** @param {string} name */
+const hasAlert = (name) => [...swarm.Alerts.keys()].some((key) => key.split("/")[1] === name);
+/** @param {string} stack */
+const hasBanner = (stack) =>
+  hasAlert(stack) ||
+  [...swarm.Services.values()].some(({ Stack, Name, Failing }) => Stack === stack && (Failing || hasAlert(Name)));
+
 /** Failing services and dead nodes show at once, before they are alerts. */
-function problems() {
+function Problems() {
+  /** @type {AlertRow[] | undefined} */
+  const rows = useLoad(
+    async () => (swarm.Alerts.size > 0 ? get("/skep/alerts") : []),
+    [...swarm.Alerts.keys()].join(),
+  ).data;
+  /** @type {(text: string, page?: string) => Content} */
+  const linked = (text, page = "#/alerts") => [prose(text), " ", link(page, "Details")];
   const failing = services()
     .filter(({ Failing, Name }) => Failing || swarm.Alerts.has(`task-failing/${Name}`))
     .map(({ id, Name, Finding, Health }) => [
       link(url`#/services/${id}`, Name),
-      `: ${Finding?.Says ?? (Health.Summary || Health.State)}`,
+      prose(`: ${Finding?.Says ?? (Health.Summary || Health.State)}`),
     ]);
-  const alerts = [...swarm.Alerts].filter(([key]) => !/^(task-failing|node-down)/.test(key)).map(([, text]) => text);
-  const all = [...nodes().flatMap((node) => node.Problem || []), ...alerts, ...failing];
+  const alerts = [...swarm.Alerts]
+    .filter(([key]) => !/^(task-failing|node-down)/.test(key))
+    .map(([key, text]) => linked(text, rows?.find((row) => row.ID === key)?.Page));
+  const ofNodes = nodes()
+    .filter((node) => node.Problem)
+    .map((node) => linked(node.Problem, url`#/nodes/${node.id}`));
+  const all = [...ofNodes, ...alerts, ...failing];
   if (all.length > MAX_PROBLEMS) all.splice(MAX_PROBLEMS, Infinity, [link("#/alerts", "There are more problems.")]);
   return all.map((text) => html`<p class="note bad">${text}</p>`);
 }

@@ -27,6 +27,7 @@ import { stopOrStart } from "../parts/chores.js";
 import { tell } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
 import { changeImage, promote, removal, restart, rollBack, runNow, scale, setImage } from "../parts/service-actions.js";
+import { useSiteColumn } from "../parts/sites.js";
 import { SpecEditor } from "../parts/spec-editor.js";
 import { sizeColumn, table } from "../parts/table.js";
 import { Timeline } from "../parts/timeline.js";
@@ -86,6 +87,7 @@ export function ServiceTable({ rows }) {
     ["Name", (service) => service.Name, ({ id, Name }) => link(url`#/services/${id}`, Name)],
     ["State", (service) => service.Health.State, (service) => healthCell(service.Health)],
     ["Tasks", (it) => it.Running, replicas],
+    ...useSiteColumn(rows, (service) => [service]),
     ...(rows.some(({ id }) => swarm.Traffic.has(id)) ? [TRAFFIC_COLUMN] : []),
     ["CPU", (it) => used("Cpu", ...tasksOf(it.id)), (it) => percent(used("Cpu", ...tasksOf(it.id)))],
     sizeColumn("Memory", (it) => used("Memory", ...tasksOf(it.id))),

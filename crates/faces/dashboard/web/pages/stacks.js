@@ -4,27 +4,42 @@ import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { services, stacks, swarm } from "../lib/swarm.js";
-import { ago, heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail } from "../parts/basics.js";
+import {
+  ago,
+  heading,
+  healthBadge,
+  healthCell,
+  link,
+  loading,
+  meta,
+  missing,
+  prose,
+  tabs,
+  trail,
+} from "../parts/basics.js";
 import { chore, isStopped } from "../parts/chores.js";
 import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
+import { useSiteColumn } from "../parts/sites.js";
 import { table } from "../parts/table.js";
 import { Timeline } from "../parts/timeline.js";
 import { routeTraffic, trafficTable } from "../parts/traffic.js";
+import { OneOffCommand } from "../stacks/command.js";
 import { EditFiles, NewFiles } from "../stacks/editor.js";
 import { followedBranch, GitForm } from "../stacks/git.js";
 import { History } from "../stacks/history.js";
 import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
-import { reviewRollback } from "../stacks/plan.js";
+import { reviewRedeploy, reviewRollback } from "../stacks/plan.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
+import { Variables } from "../stacks/variables.js";
 import { ServiceTable } from "./services.js";
 
 /** @param {PageProps} props */
 export function Stacks({ path: [name, view] }) {
-  if (!name) return list();
+  if (!name) return html`<${List} />`;
   if (name === NEW && isOperator()) return creation(view);
   const stack = swarm.Stacks.get(name);
   if (stack) return html`<${Stack} key=${name} stack=${stack} view=${view} />`;
@@ -55,15 +70,19 @@ const COLUMNS = [
   ],
 ];
 
-const list = () => [
-  heading("Stacks", swarm.Stacks.size > 0 && newStackLink()),
-  table(
-    "stacks",
-    { data: stacks(), none: noStacks() },
-    COLUMNS,
-    ({ Name }) => mayDeploy(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
-  ),
-];
+function List() {
+  const members = [...swarm.Services.values()];
+  const sites = useSiteColumn(stacks(), ({ Name }) => members.filter((service) => service.Stack === Name));
+  return [
+    heading("Stacks", swarm.Stacks.size > 0 && newStackLink()),
+    table(
+      "stacks",
+      { data: stacks(), none: noStacks() },
+      COLUMNS.toSpliced(2, 0, ...sites),
+      ({ Name }) => mayDeploy(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
+    ),
+  ];
+}
 
 /** @param {string} [view] */
 const creation = (view) => [
@@ -97,12 +116,15 @@ function Stack({ stack, view }) {
     Traffic: trafficTable(routeTraffic((service) => service.Stack === Name)),
     Timeline: html`<${Timeline} subject=${Name} />`,
     History: !isNamespace(Name) && html`<${History} stack=${Name} />`,
+    Variables: mayDeploy(Name) && html`<${Variables} stack=${Name} />`,
+    Command: mayDeploy(Name) && (data ? html`<${OneOffCommand} stack=${Name} detail=${data} />` : loading(error)),
     Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
     Git: mayDeploy(Name) && html`<${GitForm} stack=${stack} />`,
   };
   const chores = [
     services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name),
     !isStopped(stack) && [chore("Restart", Name), chore("Stop", Name)],
+    Revision > 0 && reviewButton("Redeploy", () => reviewRedeploy(Name), Name),
   ];
   const origin = isNamespace(Name) ? "A Kubernetes namespace: change it with kubectl" : "Made by docker stack deploy";
   const progress = (!view || view === "overview") && rollout(stack);
@@ -117,6 +139,6 @@ function Stack({ stack, view }) {
       `${stack.Running} of ${count(stack.Desired, "task")} running`,
     )}
     <${Quota} stack=${Name} />
-    ${Health.Summary && !isToldByRollout && html`<p class="note ${Health.Tone}">${Health.Summary}</p>`}
+    ${Health.Summary && !isToldByRollout && html`<p class="note ${Health.Tone}">${prose(Health.Summary)}</p>`}
     ${tabs(url`#/stacks/${Name}`, view, { ...views, Overview: [progress, views.Overview] })}`;
 }

@@ -90,7 +90,10 @@ export const badge = (text, state = text) => tonedBadge(text, toneOf(state));
 export const healthBadge = ({ State, Tone }) => tonedBadge(State, Tone);
 
 /** @param {Health} health */
-export const healthCell = (health) => [healthBadge(health), health.Summary && html`<small>${health.Summary}</small>`];
+export const healthCell = (health) => [
+  healthBadge(health),
+  health.Summary && html`<small>${prose(health.Summary)}</small>`,
+];
 
 /** @param {string[]} texts */
 export const chips = (texts) =>

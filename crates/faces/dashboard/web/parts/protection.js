@@ -12,8 +12,8 @@ const END_REHEARSAL = "/skep/recovery/end-rehearsal";
 /** @type {Record<string, string>} the state whose colour each word has */
 const STATES = { unprotected: "failed", failing: "failed", protected: "running" };
 
-/** @param {DataRow} row */
-function policyAction({ Name }) {
+/** @param {{ Name: string }} volume */
+export function policyAction({ Name }) {
   const form = [
     field("Schedule", { required: false, placeholder: "unchanged; or @daily, off, default" }),
     field("Keep", { required: false, placeholder: "unchanged; or daily=7,weekly=4, default" }),

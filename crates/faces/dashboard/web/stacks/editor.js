@@ -177,6 +177,15 @@ function verdict(check, isCurrent, show) {
     </div>`;
 }
 
+/** @param {{ choose: (template: TemplateRow) => void }} props */
+function Templates({ choose }) {
+  /** @type {TemplateRow[]} */
+  const templates = useGet("/skep/templates").data ?? [];
+  return html`
+    <p class="dim">Begin with a template, or paste your own file below.</p>
+    <div class="row">${templates.map((template) => button(template.Description, () => choose(template)))}</div>`;
+}
+
 /** @param {{ stack: string, source?: RevisionFiles }} props `stack` is empty for a new one */
 function Editor({ stack, source }) {
   const key = `${user.Name} ${stack}`;
@@ -193,6 +202,12 @@ function Editor({ stack, source }) {
     drafts.set(key, draft);
     redraw();
   }
+  /** @param {TemplateRow} template */
+  const begin = ({ Name, Files }) =>
+    edit(() => {
+      const files = newDraft(draft.name || Name, { Revision: 0, Files, Hidden: [], Profiles: [] });
+      Object.assign(draft, files, { edits: draft.edits });
+    });
   function discard() {
     drafts.delete(key);
     unchanged.current = newDraft(stack, source);
@@ -243,6 +258,8 @@ function Editor({ stack, source }) {
       ${!stack && html`<div class="pair">${nameField(bound("name"))}</div>`}
       ${!stack && swarm.Stacks.has(draft.name.trim()) && html`<p class="note">This stack exists. These files would replace it.</p>`}
       ${draft.base < (source?.Revision ?? 0) && html`<p class="note">Revision ${source?.Revision} was deployed after you began to edit. Discard loads it.</p>`}
+      ${!stack && isBlank(draft) && html`<${Templates} choose=${begin} />`}
+      ${!stack && draft.files.has(".env") && html`<p class="note">Keep a copy of .env. It is never shown again, and it is removed with the stack, while the volumes stay.</p>`}
       <div class="card workbench" onDragOverCapture=${onDrop} onDropCapture=${onDrop}>
         ${fileList(draft, edit, problems)} ${code} ${verdict(check, check?.edits === draft.edits, show)}
       </div>

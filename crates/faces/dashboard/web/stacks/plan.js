@@ -1,6 +1,6 @@
 // The daemon's plan of a deploy, and the dialog in which the user confirms it.
 
-import { post } from "../lib/api.js";
+import { get, post } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { copyable, prose, tonedBadge } from "../parts/basics.js";
@@ -106,5 +106,22 @@ export async function reviewRollback(stack, to) {
     title: `Roll back ${stack} to revision ${to}`,
     plan: await post(`${path}/plan?to=${to}`),
     deploy: (basis) => post(path + url`?to=${to}&basis=${basis}`),
+  });
+}
+
+/**
+ * Deploys the stack's present files with the newest image of each tag.
+ * @param {string} stack
+ */
+export async function reviewRedeploy(stack) {
+  const path = url`/skep/stacks/${stack}`;
+  const base = (await get(`${path}/variables`)).Revision || (await get(`${path}/files`)).Revision;
+  const query = `base=${base}&pull=1`;
+  confirmPlan({
+    stack,
+    verb: "Redeploy",
+    title: `Redeploy ${stack} with the newest images`,
+    plan: await post(`${path}/plan?${query}`, {}),
+    deploy: (basis) => post(`${path}/deploy?${query}${url`&basis=${basis}`}`, {}),
   });
 }

@@ -1,0 +1,78 @@
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { page, sh, signIn } from "./browser.js";
+import { confirm, follow, look, MARKUP, open, press, sees, test } from "./harness.js";
+
+await signIn();
+writeFileSync("compose.yaml", "services: {web: {image: busybox, init: true, command: httpd -f, env_file: .env}}");
+writeFileSync(".env", "TITLE=old\nCOLOUR=red\n");
+const DEPLOY = "skep deploy -p blog --monitor 1ms 2>&1";
+sh(DEPLOY);
+
+/** @param {string} expected in the plan */
+async function deploy(expected) {
+  await sees(expected, "dialog");
+  await confirm();
+  await sees("deployed", ".rollout h2 + .badge");
+}
+
+test("a form changes one variable, and a secret one is never shown", async () => {
+  await open("Stacks");
+  await follow("blog");
+  await follow("Variables");
+  await press("Change TITLE");
+  await look("variable-form");
+  await confirm({ Value: MARKUP }, "environment.TITLE");
+  await deploy("revision 2");
+  await follow("Variables");
+  await press("Add a variable");
+  await page.getByLabel("Secret:").check();
+  await confirm({ Name: "KEY", Value: "hunter2" }, "variable KEY is set");
+  await deploy("revision 3");
+  await follow("Variables");
+  await sees("KEYsecretthe stack", "tr");
+  await sees(MARKUP, "td");
+  await look("variables");
+  assert.equal(
+    sh(`${DEPLOY} >/dev/null; skep exec -p blog web sh -c 'echo "[$COLOUR $KEY]"'`).split("\n").pop(),
+    "[red hunter2]",
+  );
+});
+
+test("a one-off command shows its output and its end", async () => {
+  await follow("Command");
+  await page.getByLabel("Command").fill("echo colour $COLOUR; exit 7");
+  await press("Run");
+  await sees(/colour red.*ended with 7/s);
+  await look("command");
+});
+
+test("a domain is checked, outlives a redeploy, and is in the lists", async () => {
+  await open("Domains");
+  await press("Add a domain");
+  await page.getByRole("dialog").getByRole("combobox").selectOption("blog_web");
+  await confirm({ Domain: "localhost" }, "localhost leads to 127.0.0.1");
+  await look("domain-check");
+  await confirm();
+  await open("Stacks");
+  await follow("blog");
+  await press("Redeploy blog");
+  await deploy("keeps the label skep.http=localhost");
+  for (const title of ["Services", "Stacks"]) {
+    await open(title);
+    await sees(/blog.*localhost/, "tr");
+    await look(`${title.toLowerCase()}-with-urls`);
+  }
+});
+
+test("a template fills the editor, and a login that fails is not stored", async () => {
+  await follow("New stack");
+  await look("templates");
+  await press("A PostgreSQL database");
+  await sees("The files are valid: 1 service");
+  await press("Discard");
+  await open("Registries");
+  await look("registries");
+  await press("Add a login");
+  await confirm({ Registry: "no host", Username: "bee", Password: "honey" }, "invalid registry");
+});

@@ -1,0 +1,79 @@
+// A stack's variables, and the forms that change one of them.
+import { post } from "../lib/api.js";
+import { html, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { swarm } from "../lib/swarm.js";
+import { button } from "../parts/basics.js";
+import { ask, field, reviewButton, tell } from "../parts/dialog.js";
+import { table } from "../parts/table.js";
+import { confirmPlan } from "./plan.js";
+
+const SECRET = "Secret: show it to nobody but the tasks";
+const LATER = "Only keep it for the next deploy (--no-deploy)";
+
+/** @type {Column<VariableRow>[]} */
+const COLUMNS = [
+  ["Name", (row) => row.Name],
+  [
+    "Value",
+    (row) => row.Value ?? "",
+    ({ Value, Secret }) => Value ?? html`<i class="dim">${Secret ? "secret" : "hidden"}</i>`,
+  ],
+  ["From", (row) => row.Origin || "the stack"],
+];
+
+/** @param {{ stack: string }} props */
+export function Variables({ stack }) {
+  const path = url`/skep/stacks/${stack}/variables`;
+  /** @type {{ data?: { Revision: number, Variables: VariableRow[] }, error?: string }} */
+  const { data, error } = useGet(path, swarm.Index);
+
+  /** @param {Json} change */
+  async function review(change) {
+    if (!data?.Revision) return post(path, change).then(() => tell("The change is stored."));
+    const plan = await post(`${path}/plan`, change);
+    confirmPlan({ stack, verb: "Deploy", plan, deploy: (basis) => post(path + url`?basis=${basis}`, change) });
+  }
+  /** @param {VariableRow} [row] */
+  function edit(row) {
+    const body = [
+      field("Name", { defaultValue: row?.Name, readOnly: Boolean(row), spellcheck: false }),
+      field(
+        "Value",
+        {
+          defaultValue: row?.Value ?? "",
+          required: row?.Value === null,
+          rows: 2,
+          autofocus: Boolean(row),
+          spellcheck: false,
+        },
+        "textarea",
+      ),
+      !row?.Secret && field(SECRET, { type: "checkbox", required: false }),
+      field(LATER, { type: "checkbox", required: false }),
+    ];
+    /** @param {Json} values */
+    const run = (values) =>
+      review({ Set: { [values.Name.trim()]: values.Value }, Secret: SECRET in values, NoDeploy: LATER in values }).then(
+        () => "",
+      );
+    ask({
+      title: row ? `Change ${row.Name}` : "Add a variable",
+      verb: data?.Revision ? "Review plan" : "Store",
+      body,
+      run,
+    });
+  }
+  /** @param {VariableRow} row */
+  const actions = (row) => [
+    button("Change", () => edit(row), row.Name),
+    !row.Origin && reviewButton("Unset", () => review({ Unset: [row.Name] }), row.Name),
+  ];
+  return html`
+    ${data?.Revision === 0 && html`<p class="note">The swarm does not have this stack's files, so variables wait for its next deploy.</p>`}
+    ${table("variables", { data: data?.Variables, error }, COLUMNS, actions)}
+    <p class="row">
+      ${data && button("Add a variable", () => edit())}
+      <span class="dim">The stack's own variables win over the files of every later deploy.</span>
+    </p>`;
+}
