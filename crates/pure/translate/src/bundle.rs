@@ -140,7 +140,7 @@ impl Bundle {
             profiles: self.profiles.clone().unwrap_or_default(),
             env_files: self.env_files.clone(),
             project_directory: given(&self.project_directory),
-            overrides: crate::variables::overrides(self),
+            overrides: crate::placeholders::overrides(&self.stack_variables),
             env_lines: self.env_file_variables.clone(),
         }
     }

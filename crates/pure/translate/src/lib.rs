@@ -28,6 +28,7 @@ mod local;
 mod mounts;
 mod names;
 mod networks;
+mod placeholders;
 mod pod_labels;
 mod pods;
 mod ports;

@@ -3,8 +3,6 @@
 //! A secret one is loaded as a placeholder, so no message or spec can have its value. At the end the value is put into
 //! secrets, and each variable of a container that has it becomes a secret.
 
-use std::collections::BTreeMap;
-
 use skep_compose::{Files, Node, Problem, Role};
 use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
 use skep_model::stack::Source;
@@ -14,32 +12,13 @@ use skep_model::task::FileTarget;
 use skep_model::text::nearest;
 
 use crate::build::Build;
-use crate::bundle::Bundle;
 use crate::input::{Input, Result};
 use crate::names;
+use crate::placeholders::split;
 use crate::source::local_variables;
 
-/// A placeholder is this, the name, and [`END`]. It has no character at which a command or a mount is split.
-const BEGIN: &str = "skep-secret-variable-";
-const END: &str = "-placeholder";
 /// Limit of the secret values in all their uses together.
 const MAX_REVEALED_BYTES: usize = 8 << 20;
-
-/// Returns [`skep_compose::Options::overrides`].
-pub(crate) fn overrides(bundle: &Bundle) -> BTreeMap<String, String> {
-    let mut values = BTreeMap::new();
-    for (name, variable) in &bundle.stack_variables {
-        let value = if variable.is_secret { format!("{BEGIN}{name}{END}") } else { variable.value.clone() };
-        values.insert(name.clone(), value);
-    }
-    values
-}
-
-/// Returns the text before the first placeholder, its name, and the text after it.
-fn split(text: &str) -> Option<(&str, &str, &str)> {
-    let (before, rest) = text.split_once(BEGIN)?;
-    rest.split_once(END).map(|(name, after)| (before, name, after))
-}
 
 /// Refuses a secret variable in a place that every role can read.
 pub(crate) fn check_places(input: &Input<'_>) -> Result<()> {

@@ -13,7 +13,7 @@ fn in_file(entry: &StackService, key: &str) -> Option<String> {
     entry.declared_labels.get(key).cloned().unwrap_or_else(|| entry.spec.labels.get(key).cloned())
 }
 
-/// Returns [`StackService::declared_labels`] of a live service. `entries` are from its last revisions, the newest first.
+/// Returns [`StackService::declared_labels`] of a live service. `entries` are from its last revisions, newest first.
 pub(super) fn of_live(spec: &ServiceSpec, entries: &[&StackService]) -> BTreeMap<String, Option<String>> {
     let by_hand = |(key, value): (&String, &String)| {
         let written = entries.iter().find(|entry| entry.spec.labels.get(key) == Some(value));

@@ -21,7 +21,7 @@ pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
         || view.configs().any(|config| is_own(&config.labels));
     let mut changes = Vec::from_iter(view.delete::<GitSource>(name));
     if exists {
-        changes.extend(super::variables::keep(view, name, view.stack_variables(name)));
+        changes.extend(super::revisions::keep_variables(view, name, view.stack_variables(name)));
         let wanted = stored.as_ref().map_or(0, |stored| stored.spec.wanted);
         let status = stored.map(|stored| stored.status.clone()).unwrap_or_default();
         let stack = Stack { wanted, is_edited: false, is_removed: true };

@@ -4,9 +4,9 @@ use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::service::Service;
 use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::variables::Variables;
+use skep_model::stack::variables::{KeptVariables, Variables};
 use skep_model::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
-use skep_store::{Batch, Change, ObjectKey, View};
+use skep_store::{Batch, Change, Format, ObjectKey, View};
 
 use super::present::Present;
 use super::steps::{Step, encoded_bytes, guard};
@@ -109,11 +109,22 @@ pub(super) fn propose(
     // This copy counts if the deploy fails, and no earlier revision has files.
     let has_fallback = !source.files.is_empty() && present.good.is_some_and(|good| !good.source.files.is_empty());
     let kept = if has_fallback { Variables::new() } else { view.stack_variables(name) };
-    admitted.batch.changes.extend(super::variables::keep(view, name, kept));
+    admitted.batch.changes.extend(keep_variables(view, name, kept));
     admitted.batch.changes.extend(starts.iter().map(|service| view.put_stop(&service.id, ServiceStop::Deploying)));
     admitted.audit.push(AuditLine { action: action.to_owned(), id: number.to_string(), name: name.to_owned() });
     admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: true });
     Ok(admitted.into())
+}
+
+/// Records the variables of a stack that has no revision.
+pub(super) fn keep_variables(view: &View, stack: &str, variables: Variables) -> Option<Change> {
+    if variables.is_empty() {
+        // Version 0 has the batch refused if variables were stored meanwhile.
+        let is_guarded = view.format() >= Format::THIRD && view.current_files(stack).is_none();
+        let guard = is_guarded.then(|| Change::Delete { key: ResourceKey::of::<KeptVariables>(stack), version: 0 });
+        return view.delete::<KeptVariables>(stack).or(guard);
+    }
+    Some(view.put(Resource::new(stack, KeptVariables { variables })))
 }
 
 fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {

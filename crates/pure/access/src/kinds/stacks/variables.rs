@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use skep_model::automation::cron::is_one_off;
-use skep_model::resource::{Resource, ResourceKey};
+use skep_model::resource::ResourceKey;
 use skep_model::service::ServiceSpec;
-use skep_model::stack::variables::{KeptVariables, VariableChange, Variables, differences, name_at};
+use skep_model::stack::variables::{VariableChange, Variables, differences, name_at};
 use skep_model::stack::{Content, DataStep, Origin, Source, Stack};
 use skep_model::storage::holds_data;
-use skep_store::{Change, Format, View};
+use skep_store::{Change, View};
 
 use super::present::Present;
 use super::revisions::{self, Draft};
@@ -34,7 +34,11 @@ pub(crate) fn store(
     let before = view.stack_variables(stack);
     let variables = change.apply(&before).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     let Some(current) = view.current_files(stack) else {
-        let mut admitted = request.admit_as("stack.variables", stack, Vec::from_iter(keep(view, stack, variables)));
+        let mut admitted = request.admit_as(
+            "stack.variables",
+            stack,
+            Vec::from_iter(revisions::keep_variables(view, stack, variables)),
+        );
         // This changes nothing, and is refused if a deploy has come before it.
         admitted.batch.changes.push(match &present.stored {
             Some(stored) => view.put(stored.with_status(stored.status.clone())),
@@ -58,17 +62,6 @@ pub(crate) fn store(
         starts: Vec::new(),
     };
     Ok(steps::first_batch(request, vec![revisions::propose(request, &present, &present.base(), draft)?]))
-}
-
-/// Records the variables of a stack that has no revision.
-pub(super) fn keep(view: &View, stack: &str, variables: Variables) -> Option<Change> {
-    if variables.is_empty() {
-        // Version 0 has the batch refused if variables were stored meanwhile.
-        let is_guarded = view.format() >= Format::THIRD && view.current_files(stack).is_none();
-        let guard = is_guarded.then(|| Change::Delete { key: ResourceKey::of::<KeptVariables>(stack), version: 0 });
-        return view.delete::<KeptVariables>(stack).or(guard);
-    }
-    Some(view.put(Resource::new(stack, KeptVariables { variables })))
 }
 
 /// A new revision would end a rollback or a restore halfway. A deploy that is under way goes on in it.
