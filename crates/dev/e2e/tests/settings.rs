@@ -104,3 +104,15 @@ fn an_image_without_etc_has_no_changes_and_a_bare_port_is_tcp() {
     assert!(lab.docker(1, "inspect -f {{.Config.ExposedPorts}} box").ok().contains("8080:"));
     assert!(lab.docker(1, "inspect -f {{.NetworkSettings.Ports}} box").ok().contains("8080/tcp:"));
 }
+
+#[test]
+fn a_container_that_joins_a_shareable_one_has_its_shared_memory() {
+    let lab = Lab::swarm(1, 0);
+    lab.give_busybox();
+    lab.docker(1, "run -d --name owner --ipc shareable busybox sleep 1000").ok();
+    lab.docker(1, "run --rm --ipc container:owner busybox touch /dev/shm/note").ok();
+    assert_eq!(lab.docker(1, "exec owner ls /dev/shm").ok(), "note");
+    lab.docker(1, "restart -t 0 owner").ok();
+    assert_eq!(lab.docker(1, "run --rm --ipc container:owner busybox ls /dev/shm").ok(), "");
+    lab.docker(1, "run --rm --tmpfs /proc busybox true").fails("/proc");
+}

@@ -62,6 +62,7 @@ impl ImageStore {
         let mut open = vec![ancestor.clone()];
         let mut found = BTreeSet::new();
         let state = self.state();
+        open.extend(state.built_on(ancestor).map(|image| image.id.clone()));
         while let Some(id) = open.pop() {
             if found.insert(id.clone()) {
                 open.extend(state.children(&id).map(|child| child.id.clone()));

@@ -154,6 +154,15 @@ impl State {
         self.images.values().filter(move |image| image.kept.parent.as_ref() == Some(id))
     }
 
+    /// A build records no parent, but its image begins with the layers of its base.
+    pub(super) fn built_on(&self, id: &ImageId) -> impl Iterator<Item = &Image> {
+        let base = self.images.get(id).map(|image| &image.file.rootfs.diff_ids).filter(|layers| !layers.is_empty());
+        self.images.values().filter(move |image| {
+            let layers = &image.file.rootfs.diff_ids;
+            base.is_some_and(|base| layers.len() > base.len() && layers.starts_with(base))
+        })
+    }
+
     /// Sets the image of a name with tag or digest, and returns the previous one.
     pub(super) fn name(&mut self, reference: Reference, id: ImageId, now: Timestamp) -> Option<ImageId> {
         if reference.digest.is_none()

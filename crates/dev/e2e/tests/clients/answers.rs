@@ -92,6 +92,9 @@ fn containers_are_found_by_their_mounts_links_and_ancestors() {
     lab.docker(1, "create --name heir child").ok();
     assert!(names("ancestor=busybox").starts_with("heir\n"));
     assert_eq!(names("ancestor=child"), "heir");
+    lab.docker_with_input(1, &["build", "-t", "built", "-"], b"FROM busybox\nRUN touch /new").ok();
+    lab.docker(1, "create --name later built").ok();
+    assert!(names("ancestor=busybox").starts_with("later\n"));
 }
 
 #[test]

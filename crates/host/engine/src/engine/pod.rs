@@ -22,7 +22,7 @@ use super::Engine;
 use crate::container::{ContainerRecord, GraphDirs, PodPlace, TaskExtras};
 use crate::error::{EngineError, Result};
 use crate::handle::Container;
-use crate::spec::mounts::SpecMount;
+use crate::spec::mounts::{SpecMount, shm_bytes};
 use crate::{boxed, rootfs};
 
 const IPC: &str = "ipc";
@@ -194,10 +194,34 @@ impl Engine {
             mounts.push(SpecMount::bind(target, source, "rprivate", false));
         }
         mounts.extend(self.pod_volume_mounts(record));
-        let has_own_shm = record.host_config.tmpfs.contains_key(DEV_SHM)
-            || mounts.iter().any(|mount| mount.destination == Path::new(DEV_SHM));
-        if place.shares_ipc && !has_own_shm {
+        if place.shares_ipc && !has_own_shm(record, mounts) {
             mounts.push(SpecMount::bind(DEV_SHM, self.pod_folder(record.main_id()).join(SHM), "rprivate", false));
+        }
+    }
+
+    /// Outside pods, a container with `--ipc shareable` has such a `/dev/shm` too, for those that join it.
+    pub(super) fn add_shared_shm(&self, record: &ContainerRecord, mounts: &mut Vec<SpecMount>) -> Result<()> {
+        if record.pod().is_some() || has_own_shm(record, mounts) {
+            return Ok(());
+        }
+        let host = &record.host_config;
+        let folder = match host.ipc_mode.strip_prefix("container:") {
+            Some(key) => self.pod_folder(self.find(key)?.record().main_id()),
+            None if is_shareable(record) => {
+                let folder = self.pod_folder(&record.id);
+                mount_shm(&folder, shm_bytes(host.shm_size)).map_err(EngineError::file("failed to mount", &folder))?;
+                folder
+            }
+            None => return Ok(()),
+        };
+        mounts
+            .extend(rootfs::is_mounted(&folder).then(|| SpecMount::bind(DEV_SHM, folder.join(SHM), "rprivate", false)));
+        Ok(())
+    }
+
+    pub(super) fn remove_shared_shm(&self, record: &ContainerRecord) {
+        if is_shareable(record) {
+            unmount_ipc(&self.pod_folder(&record.id));
         }
     }
 
@@ -213,6 +237,14 @@ impl Engine {
     pub(super) fn shared_folder(&self, main: &ContainerId) -> PathBuf {
         self.inner.config.data_root.join("containers").join(main.as_str()).join("shared")
     }
+}
+
+fn is_shareable(record: &ContainerRecord) -> bool {
+    record.pod().is_none() && record.host_config.ipc_mode == "shareable"
+}
+
+fn has_own_shm(record: &ContainerRecord, mounts: &[SpecMount]) -> bool {
+    record.host_config.tmpfs.contains_key(DEV_SHM) || mounts.iter().any(|mount| mount.destination == Path::new(DEV_SHM))
 }
 
 fn is_main(record: &ContainerRecord) -> bool {

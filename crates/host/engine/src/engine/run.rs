@@ -266,6 +266,7 @@ impl Engine {
             cgroup.remove();
             Ok::<_, EngineError>(root)
         });
+        self.remove_shared_shm(&record);
         let releasing = async {
             match record.pod() {
                 Some(_) => Ok(()),

@@ -166,6 +166,7 @@ impl Engine {
             mounts.push(self.mount(record, mount, &graph.merged).await?);
         }
         self.add_pod_mounts(record, &mut mounts);
+        self.add_shared_shm(record, &mut mounts)?;
         let files = locked(&container.task_files).clone();
         let job = Preparation {
             engine: self.clone(),

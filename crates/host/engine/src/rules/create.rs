@@ -81,6 +81,7 @@ pub(crate) fn request(config: &ContainerConfig, host: &HostConfig, endpoints: &[
             "You should always set the Memory limit when using Memoryswap limit, see usage",
         ),
         host.tmpfs.keys().find_map(|path| mounts::target(path)),
+        host.tmpfs.keys().find_map(|path| mounts::over_proc(path)),
         host.mounts.iter().find_map(mounts::mount),
         host.mounts.iter().find_map(mounts::ineffective_option),
     ])

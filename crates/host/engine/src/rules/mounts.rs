@@ -15,6 +15,10 @@ pub(super) fn target(path: &str) -> Refusal {
     first(vec![absolute(path), when(clean(path) == "/", "invalid specification: destination can't be '/'")])
 }
 
+pub(super) fn over_proc(path: &str) -> Refusal {
+    when(clean(path) == "/proc", "a tmpfs at /proc would hide the container's processes: choose another path")
+}
+
 fn absolute(path: &str) -> Refusal {
     (!path.starts_with('/')).then(|| format!("invalid mount path: '{path}' mount path must be absolute"))
 }
@@ -49,6 +53,7 @@ pub(crate) fn mount(point: &MountPoint) -> Refusal {
     let table = vec![
         when(point.target.is_empty(), "field Target must not be empty"),
         target(&point.target),
+        over_proc(&point.target).filter(|_| kind == "tmpfs"),
         when(!matches!(kind, "bind" | "volume" | "tmpfs" | "image"), "mount type unknown"),
         when(matches!(kind, "bind" | "image") && point.source.is_empty(), "field Source must not be empty"),
         absolute(&point.source).filter(|_| kind == "bind"),

@@ -98,6 +98,10 @@ pub(crate) fn stage_dev(mounts: &mut [SpecMount]) -> Vec<(String, String)> {
     vec![(STAGED_DEV.to_owned(), "/dev".to_owned())]
 }
 
+pub(crate) fn shm_bytes(asked: i64) -> i64 {
+    if asked > 0 { asked } else { 64 << 20 }
+}
+
 /// Docker's own mounts, then the user's, outer ones first. A user's mount replaces Docker's at the same place.
 pub(super) fn all(input: &SpecInput<'_>) -> Vec<Value> {
     let mut mounts = defaults(input);
@@ -120,15 +124,10 @@ fn defaults(input: &SpecInput<'_>) -> Vec<SpecMount> {
     mounts.push(SpecMount::new("/dev/mqueue", "mqueue", "mqueue", &["nosuid", "noexec", "nodev"]));
     match &input.ipc {
         Namespace::Host => mounts.push(SpecMount::bind("/dev/shm", "/dev/shm", "rprivate", false)),
-        Namespace::Path(path) => {
-            // The other container's, reached through one of its processes, which /proc/<pid>/ns/ipc names.
-            let shm = path.parent().and_then(Path::parent).map(|proc| proc.join("root/dev/shm"));
-            mounts.push(SpecMount::bind("/dev/shm", shm.unwrap_or_default(), "rprivate", false));
-        }
         Namespace::Private if host.ipc_mode == "none" => {}
-        Namespace::Private => {
-            let bytes = if host.shm_size > 0 { host.shm_size } else { 67_108_864 };
-            let size = format!("size={bytes}");
+        // One that containers share is among the input's mounts, and replaces this.
+        Namespace::Private | Namespace::Path(_) => {
+            let size = format!("size={}", shm_bytes(host.shm_size));
             mounts.push(SpecMount::new("/dev/shm", "tmpfs", "shm", &["nosuid", "noexec", "nodev", "mode=1777", &size]));
         }
     }
