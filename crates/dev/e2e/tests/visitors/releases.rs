@@ -33,6 +33,27 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
 }
 
 #[test]
+fn a_release_that_mends_a_backend_does_not_fail_for_the_old_errors_of_its_gateway() {
+    // The gateway does not name its backend in a way that skep sees.
+    const GATEWAY: &str = r#"
+services:
+  web:
+    image: site
+    environment: {BEFORE: "timeout 2 wget -qO /dev/null hidden:8080 || STATUS=500"}
+    labels: {skep.http: "http://shop.test", skep.update-deadline: 25s}
+  app:
+    image: site
+    stop_signal: KILL
+    command: sh -c 'sleep $DELAY; exec httpd -f -h /www -p 8080'
+    networks: {default: {aliases: [hidden]}}
+"#;
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", GATEWAY);
+    shop.exits(4, &format!("DELAY=1d {DEPLOY}"));
+    shop.exits(0, &format!("DELAY=2 {DEPLOY}"));
+}
+
+#[test]
 fn a_wrong_label_is_rolled_back_too() {
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Project::new(&shell, "shop", SHOP);

@@ -360,6 +360,13 @@ impl<'a> Case<'a> {
         dependencies_ready_at(self.view, self.service).unwrap_or_default()
     }
 
+    /// The time at which the newest task of the stack's lasting services came up.
+    fn last_start(&self) -> Timestamp {
+        let services = self.view.services_of(self.stack()).filter(|other| !self.view.is_scheduled(&other.spec));
+        let tasks = services.flat_map(|other| self.view.tasks_of_service(&other.id));
+        tasks.filter(|task| self.view.is_up(task)).map(|task| task.meta.updated_at).max().unwrap_or_default()
+    }
+
     fn prove(&self, begun: Timestamp, window: &Window) -> ProofState {
         let failed = |says: &str, advice: &str, task: Option<&Task>| {
             // A rollback makes the advice to look at the service wrong.
@@ -385,7 +392,10 @@ impl<'a> Case<'a> {
             let Finding { says, advice, .. } = self.describe(trouble);
             // A service that is yet to come may be the missing one, unless it waits for this task.
             let may_fail = self.is_stack_written() || task.is_on_probation || self.recovery.is_some();
-            let since = (*since).max(self.recovery.unwrap_or_default());
+            // The release may be the cure of an older fault, and gets the whole time to show that.
+            let is_inherited = *since < begun && self.release.is_some() && !self.was_down();
+            let since = if is_inherited { self.last_start().max(begun) } else { *since };
+            let since = since.max(self.recovery.unwrap_or_default());
             if may_fail && until.since(self.stack_settles_at().max(since)) >= self.allowance(sight) {
                 return failed(
                     &says,
