@@ -58,12 +58,14 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     press("y", "monday: restored");
 
     shell.write("password", "hidden");
-    let app = "{image: busybox, command: sleep 1d, secrets: [password]}";
+    let app = "{image: busybox, command: sleep 1d, init: true, secrets: [password]}";
     shell.write("compose.yaml", &format!("services: {{app: {app}}}\nsecrets: {{password: {{file: password}}}}"));
     shell.sh("skep deploy -p shop --monitor 0s").ok();
     press("4", "stacks [1]");
     press("r", "shop_app: done");
     press("Escape", "stacks [1]");
+    press("X y", "stopped");
+    press("S y", "running");
     press("i", "shop_password");
     press(":secrets Enter", "secrets [1]");
     press("i", "\"Spec\": {");

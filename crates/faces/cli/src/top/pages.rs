@@ -17,6 +17,8 @@ use crate::volume::words::{self, Listed, ListedSnapshot};
 pub(super) enum Action {
     Scale,
     Forward,
+    Stop,
+    Start,
     Restart,
     Rollback,
     RunNow,

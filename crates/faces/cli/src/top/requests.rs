@@ -241,6 +241,11 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         return tunnel::forward(api, target.node.as_deref(), &target.id, Ipv4Addr::LOCALHOST.into(), ports, report)
             .await;
     }
+    if target.kind == Kind::Stack {
+        let verb = format!("{action:?}").to_lowercase();
+        api.post(&format!("{}/{verb}", crate::stack::path(&target.id)), &()).await?;
+        return Ok(format!("The {verb} of {} is requested.", target.name));
+    }
     if action == Action::RunNow {
         schedule::request(&api, &target.id).await?;
         return Ok(format!("A run of {} is requested.", target.name));
@@ -284,7 +289,13 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         Action::Activate => spec["Availability"] = json!("active"),
         Action::Promote => spec["Role"] = json!("manager"),
         Action::Demote => spec["Role"] = json!("worker"),
-        Action::Forward | Action::Move | Action::PromoteCopy | Action::Forget | Action::DiscardCopies => {}
+        Action::Stop
+        | Action::Start
+        | Action::Forward
+        | Action::Move
+        | Action::PromoteCopy
+        | Action::Forget
+        | Action::DiscardCopies => {}
         Action::BackUp | Action::Cancel | Action::Restore | Action::RestoreAs | Action::Undo => {}
         Action::RunNow | Action::PromoteCanary => {}
     }

@@ -41,6 +41,12 @@ pub struct RunFlags {
     /// Remove the task at its end, which is the default
     #[arg(long)]
     rm: bool,
+    #[arg(short, long, hide = true)]
+    volume: Vec<String>,
+    #[arg(long, hide = true)]
+    service_ports: bool,
+    #[arg(long, hide = true)]
+    build: bool,
 }
 
 struct Run<'a> {
@@ -53,8 +59,14 @@ struct Run<'a> {
 pub(super) async fn run(
     api: &Api,
     stack: &str,
-    RunFlags { process, entrypoint, no_deps, .. }: RunFlags,
+    RunFlags { process, entrypoint, no_deps, volume, service_ports, build, .. }: RunFlags,
 ) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        volume.is_empty(),
+        "the command runs on a server, so -v cannot reach your files: use a pipe, or `skep cp`"
+    );
+    anyhow::ensure!(!service_ports, "a run publishes no ports: use `skep port-forward`");
+    anyhow::ensure!(!build, "a run has the deployed image: build a new one with `skep deploy`, or with its --preview");
     let streams = process.streams();
     let request = RunRequest {
         service: process.service().to_owned(),
