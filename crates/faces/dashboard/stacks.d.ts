@@ -11,6 +11,7 @@ interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired
   Edited: boolean;
   DeployFailure: string;
   Git: GitRow | null;
+  PreviewOf: string;
 }
 
 type GitRow = Record<"URL" | "Branch" | "Path" | "Author" | "Commit" | "Error", string> & { IntervalSeconds: number };

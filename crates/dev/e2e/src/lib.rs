@@ -466,7 +466,7 @@ pub fn busybox_tar() -> Vec<u8> {
     tar_of(&busybox_folder())
 }
 
-fn busybox_folder() -> tempfile::TempDir {
+pub fn busybox_folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let bin = folder.path().join("bin");
     for name in ["bin", "etc", "tmp", "root", "var", "usr/bin"] {
@@ -487,7 +487,7 @@ fn busybox_folder() -> tempfile::TempDir {
 }
 
 /// Copies a program of this machine into a root file system, with the libraries that it is linked to.
-fn copy_program(root: &Path, program: &str) {
+pub fn copy_program(root: &Path, program: &str) {
     let linked = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
     let linked = String::from_utf8_lossy(&linked).into_owned();
     for file in linked.split_whitespace().filter(|word| word.starts_with('/')).chain([program]) {

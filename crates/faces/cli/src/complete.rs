@@ -85,6 +85,15 @@ pub(crate) fn variables() -> ArgValueCandidates {
     })
 }
 
+pub(crate) fn previews() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let list: skep_model::overview::PreviewList = api.get(&(stack_on_line(&api).await? + "/previews")).await?;
+            Ok(list.previews.iter().map(|row| plain(&row.name)).collect())
+        })
+    })
+}
+
 pub(crate) fn revisions() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         ask(async |api| {

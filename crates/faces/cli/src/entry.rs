@@ -46,13 +46,14 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
 
 /// The flags that choose the daemon or the project may come before the command, as with `docker compose`.
 fn put_command_first(arguments: &mut [OsString]) {
-    const FLAGS: &str = "-H --host -c --context -p --project-name -f --file --env-file --project-directory --profile";
+    const FLAGS: &str =
+        "-H --host -c --context -p --project-name -f --file --env-file --project-directory --profile --preview";
     let mut position = 1;
     while let Some(word) = arguments.get(position).and_then(|word| word.to_str()).map(str::to_owned) {
         let flag = word.split('=').next().unwrap_or_default();
         if !FLAGS.split(' ').any(|known| known == flag) {
-            // The flags of a project belong to the command of `skep stack` or `skep env`.
-            let words = if (word == "stack" || word == "env")
+            // The flags of a project belong to the command of such a group.
+            let words = if ["stack", "env", "preview"].contains(&word.as_str())
                 && arguments.get(position + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"))
             {
                 2

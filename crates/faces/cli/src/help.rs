@@ -4,7 +4,7 @@ use clap::Command;
 
 /// A command that is in no group comes last.
 const GROUPS: [(&str, &str); 5] = [
-    ("In a project's folder", "deploy ps logs run exec env cp restart stop start pull down new"),
+    ("In a project's folder", "deploy ps logs run exec env cp restart stop start pull down preview new"),
     ("Getting a swarm", "setup takeover login context lab"),
     ("Watching", "top dashboard timeline alert doctor"),
     ("Objects and data", "stack service node secret config volume backup schedule"),

@@ -97,6 +97,12 @@ pub enum Command {
     /// They are kept in the swarm, count as lines of .env, and win over the files and the shell of every later deploy.
     #[command(subcommand)]
     Env(Box<stack::EnvCommand>),
+    /// Run disposable copies of the project's stack, one for each branch
+    ///
+    /// A preview has its own domain, variables, secrets and volumes. `skep deploy --preview NAME` makes one, and
+    /// `ps`, `logs`, `exec`, `env` and the other verbs take the same flag.
+    #[command(subcommand)]
+    Preview(Box<stack::PreviewCommand>),
     New(starter::New),
     /// Store the logins of private registries in the swarm
     Registry(Group<registry::RegistryCommand>),
@@ -192,6 +198,7 @@ impl Command {
             Self::Deploy(command) => return command.run().await,
             Self::Verb(verb) => return Box::pin(verb.run()).await,
             Self::Env(command) => return Box::pin(command.run()).await,
+            Self::Preview(command) => Box::pin(command.run()).await?,
             Self::New(command) => command.run()?,
             Self::Registry(group) => registry::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,

@@ -15,6 +15,7 @@ mod flags;
 mod lists;
 mod logs;
 mod members;
+mod previews;
 mod removal;
 mod seen;
 mod variables;
@@ -36,6 +37,7 @@ use self::choice::{StackChoice, StackName};
 use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
 pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
 pub(crate) use self::flags::WaitFlags;
+pub(crate) use self::previews::PreviewCommand;
 pub(crate) use self::seen::progress_lines;
 pub(crate) use self::variables::EnvCommand;
 pub(crate) use self::verbs::Verb;
@@ -261,7 +263,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
                 anyhow::ensure!(consent::has_terminal(), "name the stack, or use `skep down`");
                 stacks.push(StackChoice::default().name()?);
             }
-            removal::confirm(&stacks.join(", "), consent.force)?;
+            removal::confirm(api, &stacks, consent.force).await?;
             removal::remove(api, &stacks, detach).await?;
         }
     }

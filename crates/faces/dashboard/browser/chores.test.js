@@ -65,6 +65,22 @@ test("a domain is checked, outlives a redeploy, and is in the lists", async () =
   }
 });
 
+test("previews are switched on, listed and removed", async () => {
+  await follow("blog");
+  await follow("Previews");
+  await press("Enable previews");
+  await look("preview-form");
+  await confirm({ Domain: "try.test" });
+  await sees("There are no previews");
+  sh(`${DEPLOY} --preview next`);
+  await sees("next.try.test", "td");
+  await look("previews");
+  await press("Remove next");
+  await confirm();
+  await sees("There are no previews");
+  await open("Stacks");
+});
+
 test("a template fills the editor, and a login that fails is not stored", async () => {
   await follow("New stack");
   await look("templates");

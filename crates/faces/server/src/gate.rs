@@ -53,7 +53,7 @@ pub(crate) async fn admit(
             check_owner(&Operator { stacks, view: &state.node().view()? }, route, &request)
         }
         (Role::Operator(stacks), Need::Stack) => match object(route, &request)? {
-            stack if stacks.contains(&stack) => Ok(()),
+            stack if stacks.contains(&stack) || state.node().view()?.role_has_stack(&caller.role, &stack) => Ok(()),
             stack => Err(ApiError::forbidden(format!("the stack {stack:?} is not one of the role"))),
         },
         (Role::Operator(stacks), Need::Container) => {
@@ -79,7 +79,7 @@ pub(crate) async fn admit(
 
 /// Logs that a caller's role does not allow `action`, a method and path, and returns the error.
 pub(crate) fn refusal(caller: &Caller, action: &str, reason: &str) -> ApiError {
-    let error = ApiError::forbidden(format!("{} ({}) may not {action:.200}: {reason}", caller.name, caller.role));
+    let error = ApiError::forbidden(format!("{} ({}) may not {action:.200}: {reason}", caller.name, caller.granted));
     tracing::info!(reason = format!("{:.1000}", error.message), "request refused");
     error
 }

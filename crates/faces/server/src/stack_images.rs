@@ -9,6 +9,7 @@ use skep_builder::{Builder, ImageRules};
 use skep_image::NameCheck;
 use skep_model::access::Role;
 use skep_model::reference::Reference;
+use skep_model::stack::previews::Preview;
 use skep_node::Node;
 
 use crate::auth::Caller;
@@ -59,7 +60,18 @@ impl ImageCaller {
             Role::Operator(stacks) => Some(stacks.clone()),
             Role::ReadOnly => Some(BTreeSet::new()),
         };
-        let identity = format!("{name} ({role})");
+        // Previews come and go, and must not cost the cache.
+        let lasting = match (role, state.node().view()) {
+            (Role::Operator(stacks), Ok(view)) => {
+                let is_lent = |stack: &String| {
+                    view.get::<Preview>(stack).is_some()
+                        && view.role_has_stack(&Role::Operator(stacks - &[stack.clone()].into()), stack)
+                };
+                Role::Operator(stacks.iter().filter(|stack| !is_lent(stack)).cloned().collect())
+            }
+            _ => role.clone(),
+        };
+        let identity = format!("{name} ({lasting})");
         let operator = stacks.map(|stacks| Operator { identity, stacks, node: Some(state.node().clone()) });
         Self { state: state.clone(), operator }
     }

@@ -9,6 +9,7 @@ use crate::caller::Caller;
 use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
+use crate::kinds::stacks::previews::records as previews;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, foreign_images, git, join_tokens, networks, nodes,
@@ -26,11 +27,18 @@ use crate::request::Request;
 pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
     let role = match intent {
         Intent::WriteObjects(write) => objects::authorize(view, caller, write)?,
+        Intent::Deploy(deployment) if caller.role != Role::Admin => {
+            let [_, role] = git::roles_of_commit(view, &deployment.wish.name, &caller.role);
+            role
+        }
         _ => caller.role.clone(),
     };
     let request = &Request { view, caller: &Caller { role, session: caller.session.clone() }, facts };
     check_role(request, intent)?;
-    let admitted = by_kind(request, intent)?;
+    let mut admitted = by_kind(request, intent)?;
+    if let Some(stack) = intent.stack_with_new_variables() {
+        admitted.batch.changes.extend(previews::retry_refused(view, stack));
+    }
     former_names::enforce(view, &admitted)?;
     foreign_images::enforce(request, &admitted)?;
     quotas::enforce(request, automation::needing_its_format(view, admitted))
@@ -79,6 +87,12 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::Unfollow { stack } => git::unfollow(request, stack),
         Intent::StoreVariables { stack, change, author, basis } => {
             stacks::variables::store(request, stack, change, author, basis)
+        }
+        Intent::EnablePreviews { stack, settings, seed } => previews::enable(request, stack, settings, seed),
+        Intent::DisablePreviews { stack } => previews::disable(request, stack),
+        Intent::ReservePreview { stack } => previews::reserve(request, stack),
+        Intent::FollowBranches { stack, branches, is_pushed } => {
+            Ok(previews::follow_branches(request, stack, branches, *is_pushed))
         }
         Intent::StoreLogin(login) => registries::log_in(request, login),
         Intent::RemoveLogin { stack, registry } => registries::log_out(request, stack, registry),
@@ -158,6 +172,7 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::Follow { .. }
         | Intent::Unfollow { .. }
         | Intent::StoreVariables { .. }
+        | Intent::ReservePreview { .. }
         | Intent::StoreLogin(_)
         | Intent::RemoveLogin { .. }
         | Intent::Chore(_)

@@ -9,9 +9,11 @@ use skep_store::View;
 use crate::kinds::accounts::has_operator;
 
 /// Returns the aliases that an operator may have chosen: those on the networks of stacks that have an operator, if the
-/// service's own stack has one. An alias on any other network needs an admin.
+/// service's own stack has one. An alias on any other network needs an admin. A preview counts as having one.
 pub fn private_aliases(view: &View, spec: &ServiceSpec) -> BTreeSet<String> {
-    let is_operated = |stack: Option<&String>| stack.is_some_and(|stack| has_operator(view, stack));
+    let is_operated = |stack: Option<&String>| {
+        stack.is_some_and(|stack| has_operator(view, stack) || view.as_preview(stack).is_some())
+    };
     if !is_operated(spec.labels.get(STACK_LABEL)) {
         return BTreeSet::new();
     }

@@ -15,6 +15,7 @@ use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::stack::Origin;
 use skep_model::stack::chores::RunRequest;
 use skep_model::stack::git::GitSource;
+use skep_model::stack::previews::PreviewSettings;
 use skep_model::stack::variables::VariableChange;
 use skep_model::stack::wish::StackWish;
 use skep_model::volume::Marker;
@@ -71,6 +72,12 @@ pub enum Intent {
     Unfollow { stack: String },
     /// Changes a stack's variables, and none of its services.
     StoreVariables { stack: String, change: Box<VariableChange>, author: String, basis: String },
+    EnablePreviews { stack: String, settings: PreviewSettings, seed: SecretBytes },
+    DisablePreviews { stack: String },
+    /// `stack` is the preview's own.
+    ReservePreview { stack: String },
+    /// The leader has listed the branches of a stack's repository, each with its commit.
+    FollowBranches { stack: String, branches: BTreeMap<String, String>, is_pushed: bool },
     StoreLogin(Box<RegistryLogin>),
     /// `stack` is empty for a login of the whole swarm.
     RemoveLogin { stack: String, registry: String },
@@ -129,11 +136,11 @@ pub enum Intent {
 
     /// Signs the caller out.
     EndSession,
-/// Ends the sessions of a user, or the one with this id.
-EndSessions { reference: String },
-RecordSession { id: String, session: Box<OpenSession> },
-StoreSecondFactor { name: String, verified: Box<Account>, factor: SecondFactor },
-ResetSecondFactor { name: String },
+    /// Ends the sessions of a user, or the one with this id.
+    EndSessions { reference: String },
+    RecordSession { id: String, session: Box<OpenSession> },
+    StoreSecondFactor { name: String, verified: Box<Account>, factor: SecondFactor },
+    ResetSecondFactor { name: String },
     /// Sets the caller's own password. The caller has proved to know the password of `verified_hash`.
     ChangePassword { verified_hash: String, new_hash: String },
 
@@ -158,11 +165,25 @@ impl Intent {
         }
     }
 
+    pub(crate) fn stack_with_new_variables(&self) -> Option<&str> {
+        match self {
+            Self::StoreVariables { stack, .. } => Some(stack),
+            Self::Deploy(deployment) => deployment.with_old_variables.as_ref().map(|wish| wish.name.as_str()),
+            _ => None,
+        }
+    }
+
     /// Whether a batch without changes means that all is as wished, so that the log gets no entry.
     pub fn may_change_nothing(&self) -> bool {
         matches!(
             self,
-            Self::Deploy(_) | Self::WriteObjects(_) | Self::RollBackStack(_) | Self::SetBlob { .. } | Self::Chore(_)
+            Self::Deploy(_)
+                | Self::WriteObjects(_)
+                | Self::RollBackStack(_)
+                | Self::SetBlob { .. }
+                | Self::Chore(_)
+                | Self::ReservePreview { .. }
+                | Self::FollowBranches { .. }
         )
     }
 }

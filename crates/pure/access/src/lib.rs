@@ -67,6 +67,7 @@ pub use kinds::restores::{snapshot_path, snapshot_to_read, why_not_loadable};
 pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
+pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;
 pub use kinds::transfers::plan::{plan_export, plan_transfer};
 pub use kinds::transfers::swap_outcome;

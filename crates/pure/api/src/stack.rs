@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use skep_model::overview::DeployEnd;
 use skep_model::stack::plan::ServicePlan;
+use skep_model::stack::previews::PreviewIdentity;
 
 /// The reply to a deploy or rollback. The leader carries it out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -135,6 +136,8 @@ pub struct VariableList {
     /// The revision whose files a change starts from; 0 if the swarm has none.
     pub revision: u64,
     pub variables: Vec<VariableRow>,
+    /// Null unless the name is that of a preview.
+    pub preview: Option<PreviewIdentity>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -47,6 +47,10 @@ pub(crate) fn add_to_services(
     root: &mut Node,
 ) -> Result<bool, Problem> {
     let named = options.env_files.iter().map(|file| path::join(&options.working_directory, file));
+    let stand_ins = options.replaces_env_files.then(|| {
+        let paths = named.clone().map(|path| root.derive_text(&path));
+        root.derive(Value::List(paths.collect()))
+    });
     let of_project = named.chain([path::join(directory, ".env")]).collect();
     let of_secrets =
         root.map("secrets").filter_map(|(_, secret)| secret.text("environment")).map(str::to_owned).collect();
@@ -58,10 +62,14 @@ pub(crate) fn add_to_services(
         lines: &options.env_lines,
         of_secrets,
         lacks_file: false,
+        takes_all: options.replaces_env_files,
     };
     for (_, service) in root.map_mut("services") {
         if let Some(files) = service.remove("env_file") {
-            loader.add(service, "environment", &files)?;
+            if let Some(unread) = &mut loader.reader.unread_files {
+                unread.extend(files.items().iter().map(|file| file.get("path").unwrap_or(file).printed()));
+            }
+            loader.add(service, "environment", stand_ins.as_ref().unwrap_or(&files))?;
         }
         if let Some(files) = service.get("label_file").cloned() {
             loader.add(service, "labels", &files)?;
@@ -81,6 +89,8 @@ struct Loader<'a, 'r> {
     /// Names of the variables that are the contents of secrets.
     of_secrets: BTreeSet<String>,
     lacks_file: bool,
+    /// Every env file gets all overrides.
+    takes_all: bool,
 }
 
 impl Loader<'_, '_> {
@@ -90,7 +100,7 @@ impl Loader<'_, '_> {
         let mut values = Values::new();
         let mut last = files;
         let overrides = if key == "environment" { &self.variables.overrides } else { &Values::new() };
-        let mut takes_all = false;
+        let mut takes_all = self.takes_all;
         for file in files.items() {
             let path = file.get("path").unwrap_or(file);
             let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
@@ -124,6 +134,9 @@ impl Loader<'_, '_> {
                 self.add_lines(path, &mut values)?;
             }
             last = path;
+        }
+        if files.items().is_empty() && self.takes_all {
+            self.add_lines(files, &mut values)?;
         }
         // With several files, values point at the key that names them all.
         let at = if files.items().len() == 1 { &last.at } else { files.key_position() };

@@ -53,6 +53,7 @@ pub fn load_literal_variables(files: &dyn Files, path: &str) -> Result<BTreeMap<
 
 fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
     let mut variables = Variables::new(reader.files);
+    reader.unread_files = options.replaces_env_files.then(Vec::new);
     variables.overrides.clone_from(&options.overrides);
     let found = discover::find(reader, options, &mut variables)?;
     let documents = model::read_documents(reader, &found.files)?;
@@ -76,5 +77,16 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
 
     let files = take(&mut reader.sources);
     let warnings = take(&mut reader.warnings).into_iter().map(|warning| with_excerpt(warning, &files)).collect();
-    Ok(Project { name, directory: found.directory, root, profiles, disabled_services, files, lacks_env_file, warnings })
+    let unread_files = reader.unread_files.take().unwrap_or_default();
+    Ok(Project {
+        name,
+        directory: found.directory,
+        root,
+        profiles,
+        disabled_services,
+        files,
+        lacks_env_file,
+        unread_files,
+        warnings,
+    })
 }

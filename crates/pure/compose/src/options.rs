@@ -21,6 +21,8 @@ pub struct Options {
     pub overrides: std::collections::BTreeMap<String, String>,
     /// Further lines of `.env` for `env_file`. A line that the file lacks is left out if it is the content of a secret.
     pub env_lines: std::collections::BTreeMap<String, String>,
+    /// Every `env_file` gives the variables of `env_files` and `overrides`, and its own files are not read.
+    pub replaces_env_files: bool,
 }
 
 impl Options {

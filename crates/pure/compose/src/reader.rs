@@ -13,6 +13,8 @@ pub(crate) struct Reader<'a> {
     working_directory: &'a str,
     pub(crate) sources: Vec<SourceFile>,
     pub(crate) warnings: Vec<Problem>,
+    /// `None` unless env files are replaced.
+    pub(crate) unread_files: Option<Vec<String>>,
     reads: usize,
     values: usize,
     bytes: usize,
@@ -64,6 +66,7 @@ impl<'a> Reader<'a> {
             working_directory,
             sources: Vec::new(),
             warnings: Vec::new(),
+            unread_files: None,
             reads: 0,
             values: 0,
             bytes: 0,

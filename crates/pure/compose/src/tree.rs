@@ -210,16 +210,16 @@ impl Node {
         Node { key_at: self.key_at.clone(), is_private: self.is_private, ..Node::new(value, &self.at) }
     }
 
-    pub(crate) fn derive_text(&self, text: &str) -> Node {
+    pub fn derive_text(&self, text: &str) -> Node {
         self.derive(Value::Text(text.to_owned()))
     }
 
     /// Returns an empty mapping at the position of this value.
-    pub(crate) fn empty_map(&self) -> Node {
+    pub fn empty_map(&self) -> Node {
         Node { is_private: false, ..self.derive(Value::Map(Map::new())) }
     }
 
-    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
+    pub fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
         match &mut self.value {
             Value::Map(map) => map.get_mut(key),
             _ => None,
@@ -244,16 +244,16 @@ impl Node {
         }
     }
 
-    pub(crate) fn list_mut(&mut self, key: &str) -> &mut [Node] {
+    pub fn list_mut(&mut self, key: &str) -> &mut [Node] {
         self.get_mut(key).map_or(&mut [], Node::items_mut)
     }
 
-    pub(crate) fn map_mut(&mut self, key: &str) -> btree_map::IterMut<'_, String, Node> {
+    pub fn map_mut(&mut self, key: &str) -> btree_map::IterMut<'_, String, Node> {
         self.get_mut(key).map(Node::entries_mut).unwrap_or_default()
     }
 
     /// Adds or replaces an entry. Null becomes a mapping first.
-    pub(crate) fn insert(&mut self, key: &str, node: Node) {
+    pub fn insert(&mut self, key: &str, node: Node) {
         if self.is_null() {
             self.value = Value::Map(Map::new());
         }
@@ -269,14 +269,14 @@ impl Node {
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &str) -> Option<Node> {
+    pub fn remove(&mut self, key: &str) -> Option<Node> {
         match &mut self.value {
             Value::Map(map) => map.remove(key),
             _ => None,
         }
     }
 
-    pub(crate) fn retain(&mut self, keep: &mut dyn FnMut(&str, &mut Node) -> bool) {
+    pub fn retain(&mut self, keep: &mut dyn FnMut(&str, &mut Node) -> bool) {
         if let Value::Map(map) = &mut self.value {
             map.retain(|key, node| keep(key, node));
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::stack::git::{GitSource, GitStatus};
+use skep_model::stack::previews::Preview;
 use skep_model::stack::{Origin, Stack};
 use skep_store::View;
 
@@ -29,7 +30,11 @@ pub fn schedule<'a>(view: &'a View, looked: &BTreeMap<String, Timestamp>, now: T
 
 /// Returns the source of a stack that follows a branch, and is not being removed.
 pub fn followed<'a>(view: &'a View, stack: &str) -> Option<&'a GitSource> {
-    view.get::<Stack>(stack).filter(|stack| !stack.spec.is_removed)?;
+    // A preview has no stack before its first deploy.
+    let is_removed = view.get::<Stack>(stack).map(|stack| stack.spec.is_removed);
+    if is_removed.or_else(|| Some(view.get::<Preview>(stack)?.spec.is_removed))? {
+        return None;
+    }
     view.get::<GitSource>(stack).map(|source| source.spec)
 }
 

@@ -55,7 +55,8 @@ fn unrestored_folder(view: &View, task: &Task) -> Option<String> {
 
 /// The revision of a rollback whose old data is in place or on its way there, until it has succeeded.
 pub(crate) fn returning_to<'a>(view: &'a View, stack: &str) -> Option<&'a Revision> {
-    let status = view.get::<Stack>(stack)?.status;
+    // A preview restores only into new volumes.
+    let status = view.get::<Stack>(stack).filter(|_| view.as_preview(stack).is_none())?.status;
     let has_swapped = |rollout: &&Rollout| {
         let Phase::Restoring(run) = &rollout.phase else { return false };
         view.get::<BackupRun>(run).is_some_and(|run| {

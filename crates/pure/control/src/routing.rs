@@ -17,6 +17,7 @@ use skep_model::resource::Resource;
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::stack::chores::ServiceStop;
+use skep_model::stack::previews::Preview;
 use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
 use skep_model::verdict::SiteVerdict;
@@ -102,6 +103,7 @@ impl Routing {
             || event.is_about::<Token>()
             || event.is_about::<CallRule>()
             || event.is_about::<ServiceStop>()
+            || event.is_about::<Preview>()
             || route_sets::depend_on(event)
     }
 
@@ -209,7 +211,7 @@ impl Routing {
             labels,
             container: None,
             routes: None,
-            is_stopped: view.service_stop(&service.id).is_some(),
+            is_stopped: view.service_stop(&service.id).is_some() && !view.is_sleeper(service),
         };
         self.networks.extend(routed.network.iter().chain(routed.virtual_ips.keys()).cloned());
         self.services.insert(service.id.clone(), Arc::new(routed));

@@ -14,8 +14,8 @@ pub use self::backups::{
     BackupRow, BackupStatus, DataRow, FailedBackup, JobRow, RecoveryRow, RunRow, SnapshotFile, SnapshotRow, TargetRow,
 };
 pub use self::stacks::{
-    BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, ProgressRow, RevisionRow,
-    RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
+    BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, PreviewList, PreviewRow,
+    ProgressRow, RevisionRow, RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
 };
 pub use self::volumes::{
     CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, StandbyRow, VolumeRow, VolumeUser,

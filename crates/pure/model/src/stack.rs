@@ -10,6 +10,7 @@
 pub mod chores;
 pub mod git;
 pub mod plan;
+pub mod previews;
 mod revision;
 mod rollout;
 pub mod tree;

@@ -97,6 +97,10 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
             add("certificate-ending", name, format!("The certificate for {name} ends at {end}."));
         }
     }
+    // A broken branch must wake nobody.
+    for (stack, _) in each(&overview.stacks).filter(|(_, stack)| !stack.preview_of.is_empty()) {
+        found.retain(|key, _| !key.ends_with(&format!("/{stack}")) && !key.contains(&format!("/{stack}_")));
+    }
     if !each(&overview.nodes).any(|(_, node)| node.leader) {
         found.insert(
             NO_LEADER.to_owned(),

@@ -113,6 +113,9 @@ fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static
         (Some(Outcome::Superseded), _) => SUPERSEDED,
         (None, Some(Phase::Fetching)) => ("deploying", Tone::Busy, "waits for the nodes to fetch its images"),
         (None, Some(Phase::BackingUp(_))) => ("deploying", Tone::Busy, "waits for the backup of its volumes"),
+        (None, Some(Phase::Restoring(_))) if number == 1 => {
+            ("deploying", Tone::Busy, "waits for its copy of the backup")
+        }
         (None, Some(Phase::Restoring(_))) => ("rolling back", Tone::Busy, "waits for the restore of its volumes"),
         (None, Some(Phase::TakingBack { .. })) => ("rolling back", Tone::Warning, "failed and is being rolled back"),
         (None, None) if number != stack.spec.wanted => SUPERSEDED,
@@ -137,7 +140,15 @@ pub(crate) fn is_held_by_user(service: &Service) -> bool {
     })
 }
 
+/// The state of an idle preview and its services.
+pub(crate) fn asleep() -> Health {
+    health("asleep", Tone::Idle, "The next request to the preview wakes it.")
+}
+
 pub(crate) fn of_stopped(view: &View, service: &Service) -> Health {
+    if view.is_sleeper(service) {
+        return asleep();
+    }
     let placed = view.tasks_of_service(&service.id).filter(|task| task.node_id.is_some());
     match placed.filter(|task| !task.status.state.is_terminal()).map(|task| view.is_lost(task)).min() {
         Some(false) => health("stopping", Tone::Busy, "A user has stopped it, and its tasks are ending."),

@@ -129,6 +129,8 @@ pub fn audit(who: &str, what: &str, id: &str, name: &str) -> String {
         "service.promote" => format!("promoted the canary of the service {name}"),
         "volume.cancel" => format!("cancelled the work on the volume {name}"),
         "volume.discard" => format!("discarded copies of the volume {name}"),
+        "previews.enable" => format!("set up the previews of {name}"),
+        "previews.disable" => format!("switched the previews of {name} off"),
         "stack.follow" => format!("made the stack {name} follow a branch"),
         "stack.unfollow" => format!("made the stack {name} stop following its branch"),
         _ => match past(verb) {

@@ -9,13 +9,14 @@ mod sites;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::overview::{GitRow, Health, ServiceRow, StackRow, Tone};
+use skep_model::overview::{GitRow, Health, PreviewList, PreviewRow, ServiceRow, StackRow, Tone};
 use skep_model::resource::Stored;
 use skep_model::service::Service;
 use skep_model::stack::git::GitSource;
+use skep_model::stack::previews::{Preview, PreviewRules, split};
 use skep_model::stack::{Content, Gate, Revision, Stack};
 use skep_store::View;
 
@@ -40,6 +41,44 @@ pub(crate) fn rows_of(view: &View, services: &[Member<'_>]) -> Vec<StackRow> {
         members.entry(&member.1.stack).or_default().push(member);
     }
     members.iter().map(|(name, members)| row(view, name, members)).collect()
+}
+
+pub fn previews(view: &View, production: &str, now: Timestamp) -> PreviewList {
+    let Some(rules) = view.get::<PreviewRules>(production) else { return PreviewList::default() };
+    let (mut rows, sites) = (rows(view, now), sites(view));
+    let previews = view.previews_of(production).filter_map(|preview| {
+        let deployed = rows.extract_if(.., |row| row.name == preview.name).next();
+        let stack = deployed.or_else(|| (!preview.spec.is_removed).then(|| before_first_deploy(view, preview.name)))?;
+        let urls = view.services_of(preview.name).filter_map(|service| sites.get(&service.spec.name)).flatten();
+        let mut urls = Vec::from_iter(BTreeSet::from_iter(urls.cloned()));
+        urls.sort_by_key(String::len);
+        Some(PreviewRow { name: split(preview.name)?.1.to_owned(), branch: preview.spec.branch.clone(), urls, stack })
+    });
+    let waiting =
+        rules.status.waiting.iter().map(|(branch, reason)| format!("The branch {branch} has no preview: {reason}."));
+    let dismissed = rules
+        .status
+        .dismissed
+        .keys()
+        .map(|branch| format!("The preview of {branch} was removed, and returns with its next commit."));
+    let notes = match view.get::<GitSource>(production) {
+        _ if rules.spec.branches.is_empty() => Vec::new(),
+        Some(_) => waiting.chain(dismissed).collect(),
+        None => vec![format!(
+            "Branches get no previews until {production} follows their repository: `skep deploy --git URL --watch`."
+        )],
+    };
+    PreviewList { settings: Some(rules.spec.settings()), previews: previews.collect(), notes }
+}
+
+fn before_first_deploy(view: &View, stack: &str) -> StackRow {
+    let row = row(view, stack, &[]);
+    let health = match &row.git {
+        Some(git) if !git.error.is_empty() => health("not deployed", Tone::Warning, &git.error),
+        Some(git) if git.commit.is_empty() => health("building", Tone::Busy, ""),
+        Some(_) | None => health("not deployed", Tone::Idle, ""),
+    };
+    StackRow { health, ..row }
 }
 
 /// Whether the stack has revisions or services.
@@ -92,6 +131,11 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
         edited: stack.as_ref().is_some_and(|stack| stack.spec.is_edited),
         deploy_failure: failed.map(|stack| health::of_revision(stack, stack.spec.wanted).summary).unwrap_or_default(),
         git,
+        preview_of: view
+            .get::<Preview>(name)
+            .and(split(name))
+            .map(|(production, _)| production.to_owned())
+            .unwrap_or_default(),
     }
 }
 
@@ -116,6 +160,9 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
 /// A stack with a stopped service is not green, and has no fault either.
 fn of_stopped(view: &View, members: &[&Member<'_>]) -> Option<Health> {
     let stopped = members.iter().filter(|(service, _)| view.is_stopped(&service.id));
+    if stopped.clone().any(|(service, _)| view.is_sleeper(service)) {
+        return Some(health::asleep());
+    }
     let names = Vec::from_iter(stopped.map(|(service, _)| service.spec.short_name())).join(", ");
     let state = if members.iter().any(|(_, row)| row.running > 0) { "partly stopped" } else { "stopped" };
     (!names.is_empty()).then(|| health(state, Tone::Idle, format!("A user has stopped {names}.")))

@@ -72,6 +72,10 @@ impl Claims {
         }
     }
 
+    pub fn hosts(&self) -> impl Iterator<Item = &str> {
+        self.places.iter().map(|place| place.host.as_str())
+    }
+
     /// A quick test that parses no rule. It is true whenever [`Self::clash`] would find something.
     pub fn may_clash_with(&self, other: &ServiceSpec) -> bool {
         !other.mode.is_job()

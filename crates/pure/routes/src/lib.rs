@@ -16,6 +16,7 @@ pub mod header;
 pub mod middleware;
 pub mod path;
 pub mod pod_calls;
+pub mod previews;
 pub mod regexp;
 pub mod resolver;
 pub mod rule;

@@ -9,6 +9,7 @@ use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
 use skep_model::secret::SecretBytes;
 use skep_model::service::Service;
 use skep_model::stack::chores::{OneOffRun, ServiceStop};
+use skep_model::stack::previews::{ALL, stack_name};
 use skep_model::stack::variables::{KeptVariables, Variables};
 use skep_model::stack::{Origin, Outcome, Phase, Revision, Stack};
 use skep_model::{STACK_LABEL, ServiceId};
@@ -77,21 +78,36 @@ impl View {
         self.current_source(stack).filter(|revision| !revision.source.files.is_empty())
     }
 
+    /// Until its first deploy, a preview also has those for all previews.
     pub fn stack_variables(&self, stack: &str) -> Variables {
-        let kept = || self.get::<KeptVariables>(stack).map(|stored| &stored.spec.variables);
-        self.current_files(stack).map(|revision| &revision.source.variables).or_else(kept).cloned().unwrap_or_default()
+        if let Some(revision) = self.current_files(stack) {
+            return revision.source.variables.clone();
+        }
+        let shared = self.as_preview(stack).and_then(|preview| self.get(&stack_name(preview.production, ALL)));
+        shared
+            .into_iter()
+            .chain(self.get::<KeptVariables>(stack))
+            .flat_map(|kept| kept.spec.variables.clone())
+            .collect()
     }
 
     /// Returns the stored logins by their registries. Those of the stack win over the swarm's.
     pub fn registry_logins(&self, stack: &str) -> BTreeMap<String, SecretBytes> {
         let of =
             |owner| self.all::<RegistryLogin>().map(|stored| stored.spec).filter(move |login| login.stack == owner);
-        of("").chain(of(stack)).map(|login| (login.registry.clone(), login.auth.clone())).collect()
+        of("")
+            .chain(of(self.production_of(stack)))
+            .chain(of(stack))
+            .map(|login| (login.registry.clone(), login.auth.clone()))
+            .collect()
     }
 
     pub fn registry_login(&self, stack: &str, image: &Reference) -> Option<SecretBytes> {
         let find = |owner| self.get::<RegistryLogin>(&RegistryLogin::key(owner, &image.domain));
-        find(stack).or_else(|| find("")).map(|stored| stored.spec.auth.clone())
+        find(stack)
+            .or_else(|| find(self.production_of(stack)))
+            .or_else(|| find(""))
+            .map(|stored| stored.spec.auth.clone())
     }
 
     /// Returns the services with the stack's label.

@@ -28,6 +28,8 @@ pub struct Build {
     pub image: String,
     /// More names for the result, from `image` and `build.tags`. No task depends on them.
     pub tags: Vec<String>,
+    /// For a preview: absolute paths of files that no context has, beside every `.env`.
+    pub hidden_files: Option<Vec<String>>,
     pub context: Context,
     /// Path of the Dockerfile: absolute if the context is a folder, and it may be outside of it; else relative to the
     /// context. Empty if there is `dockerfile_inline`.
@@ -225,6 +227,7 @@ fn build(input: &Input<'_>, key: &str, service: &Node, section: &Node) -> Result
         service: key.to_owned(),
         image: names::built_image(input.stack(), key),
         tags: given(service, "image").map(scalar).into_iter().chain(strings(section, "tags")).collect(),
+        hidden_files: None,
         dockerfile: if dockerfile_inline.is_empty() { dockerfile(input, section, &context)? } else { String::new() },
         dockerfile_inline,
         context,

@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
 use skep_model::stack::Source;
+use skep_model::stack::previews::PreviewIdentity;
 use skep_model::stack::variables::Variables;
 use skep_model::stack::wish::ArchiveWish;
 
@@ -59,9 +60,14 @@ pub struct Bundle {
     /// Variables that count as lines of `.env`, and win over its own: those of `--env-file` in a deploy from git.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env_file_variables: BTreeMap<String, String>,
+    /// The deploy is refused unless the name is that of a preview.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_preview: bool,
     /// The variables that the stack has in the swarm.
     #[serde(skip)]
     pub stack_variables: Variables,
+    #[serde(skip)]
+    pub preview: Option<PreviewIdentity>,
     /// The source of the stack's present revision.
     #[serde(skip)]
     pub earlier_source: Option<Source>,
@@ -133,6 +139,11 @@ impl Bundle {
 
     pub(crate) fn options(&self) -> Options {
         let given = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let mut overrides = crate::placeholders::overrides(&self.stack_variables);
+        if let Some(preview) = &self.preview {
+            overrides.insert("SKEP_PREVIEW".to_owned(), preview.name.clone());
+            overrides.insert("SKEP_PREVIEW_HOST".to_owned(), preview.host.clone());
+        }
         Options {
             working_directory: self.folder(),
             files: self.compose_files.clone(),
@@ -140,7 +151,8 @@ impl Bundle {
             profiles: self.profiles.clone().unwrap_or_default(),
             env_files: self.env_files.clone(),
             project_directory: given(&self.project_directory),
-            overrides: crate::placeholders::overrides(&self.stack_variables),
+            overrides,
+            replaces_env_files: self.preview.is_some(),
             env_lines: self.env_file_variables.clone(),
         }
     }

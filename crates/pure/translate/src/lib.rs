@@ -32,6 +32,7 @@ mod placeholders;
 mod pod_labels;
 mod pods;
 mod ports;
+mod previews;
 mod reader;
 mod resources;
 mod source;
@@ -48,10 +49,13 @@ mod volumes_from;
 use std::time::Duration;
 
 use skep_compose::{Files, Problem};
+use skep_model::stack::previews::PreviewIdentity;
 use skep_model::stack::variables::Variables;
 
 pub use crate::build::{Build, Context};
 pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES};
+use crate::previews::Screened;
+pub use crate::previews::{check_shell, shared_values};
 pub use crate::reader::Confinement;
 use crate::reader::Reader;
 pub use crate::source::{LocalVariable, hidden_files, local_variables, monitor_of};
@@ -71,6 +75,7 @@ pub struct Request {
     /// Set for files that are not the user's own, such as a checkout of git.
     pub confinement: Option<Confinement>,
     pub stack_variables: Variables,
+    pub preview: Option<PreviewIdentity>,
 }
 
 /// Loads and translates a project, and records all that was read.
@@ -85,11 +90,14 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         project_directory: options.project_directory.unwrap_or_default(),
         no_build: request.no_build,
         imports: request.imports,
+        preview: request.preview.clone(),
+        is_preview: request.preview.is_some(),
         stack_variables: request.stack_variables.clone(),
         env_file_variables: request.confinement.as_ref().map(|given| given.variables.clone()).unwrap_or_default(),
         ..Bundle::default()
     };
-    let reader = Reader::recording(files, request.confinement.as_ref());
+    let screened = Screened { files, bundle: &bundle.clone() };
+    let reader = Reader::recording(&screened, request.confinement.as_ref());
     let translation = stack::translate(&reader, &bundle, None)?;
     bundle.name = translation.wish.name.clone();
     bundle.data = translation.withheld.iter().map(|path| bundle.key_of(path)).collect();
@@ -101,7 +109,7 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
 /// Loads and translates a bundle. `monitor` replaces the monitor period of every service.
 pub fn translate(bundle: &Bundle, monitor: Option<Duration>) -> Result<Translation, Problem> {
     let files = Unpacked::new(bundle)?;
-    let mut translation = stack::translate(&Reader::new(&files), bundle, monitor)?;
+    let mut translation = stack::translate(&Reader::new(&Screened { files: &files, bundle }), bundle, monitor)?;
     for build in &translation.builds {
         let message =
             format!("the image of {} will be built; its tasks are replaced if that changes it", build.service);

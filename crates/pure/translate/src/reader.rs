@@ -27,6 +27,8 @@ pub(crate) struct Reader<'a> {
     entries: Option<RefCell<BTreeMap<String, BundleFile>>>,
     /// The entries that have their content.
     read_files: RefCell<BTreeSet<String>>,
+    /// Real paths of the files that read as empty.
+    hidden: RefCell<BTreeSet<String>>,
     recorded_bytes: Cell<usize>,
     variables: RefCell<BTreeMap<String, String>>,
     /// Names of the variables that were asked for, set or not.
@@ -40,6 +42,7 @@ impl<'a> Reader<'a> {
             confinement: None,
             entries: None,
             read_files: RefCell::default(),
+            hidden: RefCell::default(),
             recorded_bytes: Cell::new(0),
             variables: RefCell::default(),
             asked: RefCell::default(),
@@ -58,6 +61,10 @@ impl<'a> Reader<'a> {
     /// Returns the variables that were asked for and are set.
     pub(crate) fn variables(&self) -> BTreeMap<String, String> {
         self.variables.borrow().clone()
+    }
+
+    pub(crate) fn hide(&self, path: &str) {
+        self.hidden.borrow_mut().extend(follow_links(&Way(self), path).map(|(real, _)| real));
     }
 
     pub(crate) fn was_asked(&self, name: &str) -> bool {
@@ -99,7 +106,7 @@ impl<'a> Reader<'a> {
             let bytes = entries.borrow().get(real).ok_or(FileError::Missing)?.bytes().map_err(FileError::Other)?;
             return if bytes.len() as u64 > limit { Err(FileError::TooLarge) } else { Ok(bytes) };
         }
-        let bytes = self.files.read(real, limit)?;
+        let bytes = if self.hidden.borrow().contains(real) { Vec::new() } else { self.files.read(real, limit)? };
         if self.entries.is_some() {
             self.read_files.borrow_mut().insert(real.to_owned());
             self.record(real, BundleFile { mode: Some(mode & 0o777), ..BundleFile::of_bytes(&bytes) }, true)?;

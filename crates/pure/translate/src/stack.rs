@@ -16,8 +16,8 @@ use crate::local::LocalFiles;
 use crate::reader::Reader;
 use crate::values::scalar;
 use crate::{
-    blobs, container, homes, hooks, host, keys, lifecycle, mounts, names, networks, pods, ports, resources, source,
-    steps, variables, volumes_from,
+    blobs, container, homes, hooks, host, keys, lifecycle, mounts, names, networks, pods, ports, previews, resources,
+    source, steps, variables, volumes_from,
 };
 
 /// Shorter values of variables are not hidden in the model's messages, in which they would match by chance.
@@ -52,7 +52,11 @@ impl Translation {
 }
 
 pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Duration>) -> Result<Translation> {
-    let project = skep_compose::load(reader, &bundle.options())?;
+    let mut project =
+        skep_compose::load(reader, &bundle.options()).map_err(|problem| previews::advise(problem, bundle))?;
+    if let Some(preview) = &bundle.preview {
+        previews::separate(&mut project, reader, bundle, preview);
+    }
     let warnings = RefCell::new(project.warnings.clone());
     let input = Input { project: &project, reader, bundle, warnings, kept: RefCell::default() };
     check_project(&input)?;
@@ -67,6 +71,9 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let withheld;
     (wish.trees, withheld) = local.finish();
     let mut images = build::assign_images(&input, &mut services)?;
+    if bundle.preview.is_some() {
+        previews::separate_builds(&project, &mut images.builds);
+    }
     networks::add_links(&input, &mut services)?;
     networks::add_container_names(&input, &mut services);
     networks::warn_of_split_host(&input, &services);

@@ -15,8 +15,9 @@ const DOCKERFILE: &str = "dockerfile";
 /// A top-level folder of the request's archive.
 #[derive(Debug, PartialEq, Eq, Clone)]
 pub enum UploadPart {
-    /// The content of the folder at `path`. The first of `ignore_files` that exists says what is left out.
-    Folder { path: String, ignore_files: Vec<String> },
+    /// The content of the folder at `path`. The first of `ignore_files` that exists says what is left out, with
+    /// the lines of `always_ignored` after its own.
+    Folder { path: String, ignore_files: Vec<String>, always_ignored: String },
     /// A folder with one file.
     File { name: String, content: Vec<u8> },
 }
@@ -31,10 +32,14 @@ pub struct Upload {
 }
 
 /// An ignore file beside the Dockerfile replaces that of the folder. `dockerfile` is empty if there is none.
-fn folder(path: &str, dockerfile: &str) -> UploadPart {
+fn folder(build: &Build, path: &str, dockerfile: &str) -> UploadPart {
     let own = (!dockerfile.is_empty()).then(|| format!("{dockerfile}.dockerignore"));
     let ignore_files = own.into_iter().chain([path::join(path, ".dockerignore")]).collect();
-    UploadPart::Folder { path: path.to_owned(), ignore_files }
+    let hidden = build
+        .hidden_files
+        .iter()
+        .flat_map(|files| files.iter().filter_map(|file| path::inside(path, file)).chain(["**/.env"]));
+    UploadPart::Folder { path: path.to_owned(), ignore_files, always_ignored: Vec::from_iter(hidden).join("\n") }
 }
 
 /// Reads the first of some files that exists.
@@ -55,7 +60,7 @@ impl Upload {
         match &build.context {
             Context::Remote(url) => upload.remote.clone_from(url),
             Context::Folder(path) => {
-                upload.parts.push(("context".to_owned(), folder(path, &build.dockerfile)));
+                upload.parts.push(("context".to_owned(), folder(build, path, &build.dockerfile)));
                 content = Some(content.map_or_else(|| read_dockerfile(&build.dockerfile, read_first), Ok)?);
             }
         }
@@ -68,7 +73,7 @@ impl Upload {
             let location = match context {
                 Context::Remote(url) => url.clone(),
                 Context::Folder(path) => {
-                    upload.parts.push((format!("more{number}"), folder(path, "")));
+                    upload.parts.push((format!("more{number}"), folder(build, path, "")));
                     format!("local:more{number}")
                 }
             };
@@ -129,7 +134,10 @@ mod tests {
         let parts = Vec::from_iter(Upload::of(&build, &read).unwrap().parts.into_iter().map(|(_, part)| part));
         let ignore_files = vec!["/app/Dockerfile.dockerignore".into(), "/app/.dockerignore".into()];
         let dockerfile = UploadPart::File { name: "Dockerfile".into(), content: b"FROM a".to_vec() };
-        assert_eq!(parts, [UploadPart::Folder { path: "/app".into(), ignore_files }, dockerfile]);
+        assert_eq!(
+            parts,
+            [UploadPart::Folder { path: "/app".into(), ignore_files, always_ignored: String::new() }, dockerfile]
+        );
         assert!(Upload::of(&build, &|_| Ok(None)).is_err_and(|error| error.contains("/app/Dockerfile")));
     }
 }

@@ -41,13 +41,13 @@ pub(crate) fn first_text(commit: &Commit, paths: &[String]) -> Result<Option<Vec
 
 impl Part {
     pub(crate) fn of(commit: &Commit, part: UploadPart) -> Result<Self, String> {
-        let (folder, ignore_files) = match part {
-            UploadPart::Folder { path, ignore_files } => (path, ignore_files),
+        let (folder, ignore_files, always_ignored) = match part {
+            UploadPart::Folder { path, ignore_files, always_ignored } => (path, ignore_files, always_ignored),
             UploadPart::File { name, content } => return Ok(Self::File { name, content }),
         };
         let (path, _) = follow_links(commit, &folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
         let text = first_text(commit, &ignore_files)?.unwrap_or_default();
-        let ignored = Excludes::new(&ignore_patterns(&decode(&text)));
+        let ignored = Excludes::new(&ignore_patterns(&format!("{}\n{always_ignored}", decode(&text))));
         // The build would silently lack its files.
         let submodule =
             commit.below(&path).find(|(name, object)| object.kind == ObjectKind::Submodule && !ignored.covers(name));
@@ -136,7 +136,11 @@ mod tests {
         );
         let commit = fetch(repository.path(), "").await.unwrap();
         let ignore_files = vec!["/repository/app/.dockerignore".to_owned()];
-        let part = Part::of(&commit, UploadPart::Folder { path: "/repository/app".to_owned(), ignore_files }).unwrap();
+        let part = Part::of(
+            &commit,
+            UploadPart::Folder { path: "/repository/app".to_owned(), ignore_files, always_ignored: String::new() },
+        )
+        .unwrap();
         let mut bytes = Vec::new();
         pack(&commit, &[("c".to_owned(), part)], &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use skep_access::git::check_wish;
+use skep_access::git::{check_wish, roles_of_commit};
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
 use skep_compose::{MemoryFiles, Problem, load_variables};
@@ -159,7 +159,17 @@ impl Deployer {
         options: &DeployOptions,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
-        let translation = self.load(bundle, base, options).await?.map_err(refused)?;
+        let (view, of_shell) = (self.node.view()?, bundle.variables.clone());
+        let mut translation = self.load(bundle, base, options).await?.map_err(refused)?;
+        if let Some(production) =
+            view.as_preview(&translation.wish.name).and_then(|preview| view.current_files(preview.production))
+        {
+            let may_compare = author.caller.role.may_change(&production.stack);
+            skep_translate::check_shell(&of_shell, &translation.wish, &production.source, may_compare)
+                .map_err(refused)?;
+            let shared = skep_translate::shared_values(&translation.wish.source, &production.source);
+            translation.warnings.extend(shared.filter(|_| may_compare).map(Problem::new));
+        }
         if purpose == Purpose::Deploy {
             translation.require_images().map_err(refused)?;
         }
@@ -229,7 +239,8 @@ impl Deployer {
 
     /// Checks that the author may read the repository, and prepares the use of git.
     pub(crate) async fn remote(&self, author: &Author, stack: &str, wish: &GitWish) -> Result<Remote, NodeError> {
-        check_wish(&author.caller.role, stack, wish).map_err(node_error)?;
+        let [of_preview, _] = roles_of_commit(&self.node.view()?, stack, &author.caller.role);
+        check_wish(&author.caller.role.clone().union(of_preview), stack, wish).map_err(node_error)?;
         // A daemon that was killed has left its folders.
         let emptied = self.is_folder_emptied.get_or_try_init(|| {
             let folder = self.folder.clone();
@@ -256,15 +267,17 @@ impl Deployer {
         };
         let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
         let view = self.node.view()?;
+        let [role, _] = roles_of_commit(&view, stack, &author.caller.role);
+        let builder = &Author { label: author.label.clone(), caller: Caller { role, ..author.caller.clone() } };
         let collected = blocking(move || collect(&view, &files, name, &asked)).await;
         let (mut bundle, translation) = collected.map_err(refused)?;
         let mut warnings = Vec::new();
         if purpose == Purpose::Deploy {
             for (place, builds) in translation.builds_by_host(self.build_hosts(&translation.placements_of_builds())?) {
-                let start = |request| host.build(author, place.node.as_deref(), request);
+                let start = |request| host.build(builder, place.node.as_deref(), request);
                 for build in &builds {
                     let log = self.node.happenings().build_of(&build.image);
-                    let built = builds::run(&start, &author.caller.role, &commit, build, &wish.options, log).await?;
+                    let built = builds::run(&start, &builder.caller.role, &commit, build, &wish.options, log).await?;
                     bundle.add_image(&build.service, &built.id);
                     warnings.extend(built.warning);
                 }
@@ -306,6 +319,12 @@ pub(crate) fn load_on(
     bundle.earlier_source = view.current_files(&stack).map(|revision| revision.source.clone());
     let last_good = view.last_good(&stack).map_or(0, |revision| revision.number);
     bundle.set_history(volume_names(view), &view.revisions(&stack), last_good);
+    bundle.preview = view.as_preview(&stack).map(|preview| preview.identity());
+    if bundle.is_preview && bundle.preview.is_none() {
+        return Err(NodeError::BadRequest(format!(
+            "{stack} was not deployed, because previews have been switched off"
+        )));
+    }
     Ok(skep_translate::translate(&bundle, monitor))
 }
 
@@ -313,6 +332,7 @@ pub(crate) fn load_on(
 fn collect(view: &View, commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Translation), Problem> {
     let (working_directory, files) = commit.project(&wish.address.path).map_err(Problem::new)?;
     let stack_variables = view.stack_variables(&stack);
+    let preview = view.as_preview(&stack).map(|preview| preview.identity());
     let options = skep_compose::Options {
         working_directory,
         files,
@@ -322,5 +342,5 @@ fn collect(view: &View, commit: &Commit, stack: String, wish: &GitWish) -> Resul
     };
     let variables = load_variables(&MemoryFiles::new().with_file(ENV_FILE, &wish.env_file.0), &[ENV_FILE.to_owned()])?;
     let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
-    skep_translate::collect(commit, &Request { options, confinement, stack_variables, ..Request::default() })
+    skep_translate::collect(commit, &Request { options, confinement, stack_variables, preview, ..Request::default() })
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_access::Caller;
-use skep_access::git::role_of;
+use skep_access::git::{role_of, roles_of_commit};
+use skep_access::{Caller, Intent};
 use skep_control::following::{Backoff, Look, followed, schedule, settle, status_after};
 use skep_model::error::sentence;
 use skep_model::stack::Stack;
 use skep_model::stack::git::{GitIdentity, GitSource, GitStatus};
+use skep_model::stack::previews::PreviewRules;
 use skep_model::{ErrorKind, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;
@@ -136,6 +137,9 @@ async fn look_and_record(
         let obeyed = if is_asked { None } else { backoff.as_ref() };
         // A webhook during the look must cause another.
         update(node, &stack, &source, &|old| GitStatus { is_asked: false, ..old.clone() }).await?;
+        if let Err(error) = Box::pin(look_for_previews(&deployer, &stack, &source, is_asked)).await {
+            tracing::warn!(stack, error = first_line(&error), "cannot look for the branches that get previews");
+        }
         let attempt = Box::pin(look(&deployer, &*host, &stack, &source, obeyed));
         let result = audit::by(format!("git {}", source.identity.name()), attempt).await;
         let result = result.unwrap_or_else(|error| Look::Failed { reason: first_line(&error) });
@@ -157,6 +161,21 @@ async fn look_and_record(
         tracing::warn!(stack, error = sentence(&error), "cannot store the state of a followed branch");
     }
     backoff
+}
+
+async fn look_for_previews(
+    deployer: &Deployer,
+    stack: &str,
+    source: &GitSource,
+    is_pushed: bool,
+) -> Result<(), NodeError> {
+    let node = &deployer.node;
+    if node.view()?.get::<PreviewRules>(stack).is_none() {
+        return Ok(());
+    }
+    let branches = deployer.remote(&author(node, source)?, stack, &source.wish).await?.other_branches().await?;
+    let intent = Intent::FollowBranches { stack: stack.to_owned(), branches, is_pushed };
+    audit::by(format!("git {}", source.identity.name()), node.write(&Caller::OWNER, intent)).await.map(drop)
 }
 
 /// An error is not the fault of the commit.
@@ -191,7 +210,8 @@ async fn look(
     if let Some(known) = settle(&view, stack, &ready.commit) {
         return Ok(known);
     }
-    match node.stack_deploy(&after.caller, ready.deployment).await {
+    let [_, role] = roles_of_commit(&view, stack, &after.caller.role);
+    match node.stack_deploy(&Caller { role, session: None }, ready.deployment).await {
         Ok(_) => Ok(Look::Accepted { commit: ready.commit }),
         Err(error) => Ok(refusal(ready.commit, &error)),
     }

@@ -3,6 +3,7 @@
 //! git gets none of the daemon's environment, settings or keys, and may use only the URL's transport. Credentials reach
 //! it by its environment or a private file, never by arguments. Nothing is checked out, so no hook or filter runs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -225,6 +226,19 @@ impl Remote {
                 _ => format!("the repository has no branch or tag {branch}"),
             })
         })
+    }
+
+    /// Returns the commits of all branches but the followed one.
+    pub(crate) async fn other_branches(&self) -> Result<BTreeMap<String, String>, GitError> {
+        let GitAddress { url, branch, .. } = &self.address;
+        let listing = self.ask(&["ls-remote", "--symref", "--", url, "HEAD", "refs/heads/*"], LOOK_TIMEOUT).await?;
+        let listing = String::from_utf8_lossy(&listing);
+        let default = listing.lines().find_map(|line| line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD"));
+        let own = default.filter(|_| branch.is_empty()).unwrap_or(branch);
+        let heads = listing.lines().filter_map(|line| line.split_once("\trefs/heads/"));
+        // git would read these characters as parts of a refspec. No valid branch has them.
+        let others = heads.filter(|(commit, name)| is_hash(commit) && *name != own && !name.contains([':', '*']));
+        Ok(others.map(|(commit, name)| (plain(name), commit.to_owned())).collect())
     }
 
     /// Fetches one commit without its history. It is a later one than `head` if the branch has just moved.

@@ -19,7 +19,7 @@ services:
 ";
 
 /// Commits everything, and returns the commit's hash.
-fn commit(project: &Project<'_>, subject: &str) -> String {
+pub(super) fn commit(project: &Project<'_>, subject: &str) -> String {
     let git = "git -c user.name=Test -c user.email=test@example.com";
     let script =
         format!("git init -q -b main; git add -A; {git} commit -q --allow-empty -m '{subject}'; git rev-parse HEAD");
@@ -27,7 +27,7 @@ fn commit(project: &Project<'_>, subject: &str) -> String {
 }
 
 /// Serves the shell's folder by git's own protocol, and returns the project's URL.
-fn serve(project: &Project<'_>) -> String {
+pub(super) fn serve(project: &Project<'_>) -> String {
     let listener = TcpListener::bind((project.shell.lab.machine_address(), 0)).expect("a free port");
     let url = format!("git://{}/{}", listener.local_addr().expect("an address"), project.name);
     let folder = format!("--base-path={}", project.shell.folder.path().display());

@@ -139,6 +139,15 @@ mod with_compose {
     }
 
     #[test]
+    fn no_verb_and_no_preview_costs_a_row() {
+        let story = "stack inherited hostdir uploads; use-first uploads 0; restore hostdir 0; restore uploads 0; \
+                     preview hostdir 0; stop inherited 0; run uploads 0; set-variable uploads 0; down uploads 0";
+        if let Some(failure) = play(&story.parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
+    #[test]
     fn the_owner_of_docker_services_loses_no_data() {
         check(34);
     }

@@ -4,6 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueHint};
 use skep_compose::Options;
 use skep_model::overview::StackRow;
+use skep_model::stack::previews::stack_name;
 
 use crate::api::Api;
 use crate::complete;
@@ -26,6 +27,9 @@ pub(super) struct StackChoice {
     /// Folder of the project [default: that of the first file]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     project_directory: Option<String>,
+    /// Work on this preview of the stack
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = complete::previews())]
+    preview: Option<String>,
 }
 
 /// `docker compose run` has `-p` for ports.
@@ -36,6 +40,11 @@ fn project_name(text: &str) -> anyhow::Result<String> {
 
 impl StackChoice {
     pub(super) fn name(&self) -> anyhow::Result<String> {
+        let stack = self.of_project()?;
+        Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
+    }
+
+    fn of_project(&self) -> anyhow::Result<String> {
         if let Some(name) = &self.project_name {
             return Ok(name.clone());
         }
@@ -62,12 +71,16 @@ pub struct StackName {
     /// The same as STACK
     #[arg(short, long, value_name = "NAME", value_parser = project_name, add = complete::deployed_stacks())]
     project_name: Option<String>,
+    /// Work on this preview of the stack
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = complete::previews())]
+    preview: Option<String>,
 }
 
 impl StackName {
     pub(super) fn name(self) -> anyhow::Result<String> {
         anyhow::ensure!(self.stack.is_none() || self.project_name.is_none(), "name the stack only once");
-        StackChoice { project_name: self.stack.or(self.project_name), ..StackChoice::default() }.name()
+        StackChoice { project_name: self.stack.or(self.project_name), preview: self.preview, ..StackChoice::default() }
+            .name()
     }
 
     /// With -p, the first word is no stack. Removes and returns it.

@@ -54,8 +54,9 @@ fn write(parts: &[(String, UploadPart)], output: &mut dyn Write, add_file: &mut 
     for (folder, part) in parts {
         archive.append_data(&mut header(EntryType::Directory, 0o755, 0), folder, io::empty())?;
         match part {
-            UploadPart::Folder { path, ignore_files } => {
-                let ignored = ignore_patterns(&decode(&first_text(ignore_files)?.unwrap_or_default()));
+            UploadPart::Folder { path, ignore_files, always_ignored } => {
+                let text = first_text(ignore_files)?.unwrap_or_default();
+                let ignored = ignore_patterns(&format!("{}\n{always_ignored}", decode(&text)));
                 let exceptions = Vec::from_iter(ignored.iter().filter_map(|pattern| pattern.strip_prefix('!')));
                 let excludes = Excludes::new(&ignored);
                 Walk {
@@ -179,7 +180,7 @@ mod tests {
         std::os::unix::fs::symlink("/etc", folder.path().join("link")).unwrap();
         let root = folder.path().to_str().unwrap();
         let ignore_files = vec![format!("{root}/{dockerfile}.dockerignore"), format!("{root}/.dockerignore")];
-        let part = UploadPart::Folder { path: root.to_owned(), ignore_files };
+        let part = UploadPart::Folder { path: root.to_owned(), ignore_files, always_ignored: String::new() };
         let mut bytes = Vec::new();
         pack(&[("c".to_owned(), part)], &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());

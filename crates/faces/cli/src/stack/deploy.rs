@@ -2,17 +2,18 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use skep_api::stack::{GitRequest, RevisionFiles};
 use skep_compose::{Files, limits};
+use skep_model::stack::previews::stack_name;
 use skep_model::stack::wish::StackWish;
 use skep_translate::Request;
 
 use super::change::{Change, warn};
 use super::display::Form;
 use super::flags::{FollowFlags, InputFlags, ProjectFlags, WaitFlags};
-use super::{build, path};
+use super::{build, path, previews, variables};
 use crate::api::{Api, refusal};
 use crate::context::Daemon;
 use crate::credentials::read_secret;
@@ -32,6 +33,7 @@ pub(crate) const DEPLOY_EXAMPLES: &str = "\
 Examples:
   skep deploy                                            the project in this folder
   skep deploy web                                        one service, with those that it depends on
+  skep deploy --preview fix-cart                         a disposable copy with its own domain and data
   skep deploy -H ssh://root@manager                      on another machine, builds included
   skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
   skep deploy -p shop --git https://git.example.com/shop.git#main --watch
@@ -39,6 +41,7 @@ Examples:
 Exit codes:
   0  deployed, or unchanged and healthy
   1  refused; nothing has changed
+  2  with --dry-run: something would change
   3  failed, and the stack is as before
   4  failed, and the stack is not as before; or unchanged, but not healthy
   5  not known: a newer deploy or an edit came between, contact was lost, or Ctrl-C";
@@ -160,7 +163,13 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.scale.iter().map(|count| ("scale", count.clone())));
     parameters.extend(input.services.iter().map(|name| ("service", name.clone())));
     parameters.extend(input.no_deps.then(|| ("no-deps", "1".to_owned())));
-    if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
+    let (disk, mut options) = (Disk::default(), input.project.options()?);
+    if let Some(name) = &input.preview {
+        let production = options.name.clone().map_or_else(|| skep_compose::project_name(&disk, &options), Ok)?;
+        let stack = options.name.insert(stack_name(&production, name));
+        ensure!(variables::fetch(api, stack).await?.preview.is_some(), previews::are_off(&production));
+    }
+    if let (Some(url), Some(stack)) = (&input.git, &options.name) {
         let request = git_request(url, input, follow)?;
         return Ok(Change {
             replaces_data: false,
@@ -178,12 +187,10 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             short_body: None,
         });
     }
-    let mut request =
-        Request { options: input.project.options()?, no_build: input.no_build, imports: true, ..Request::default() };
-    let disk = Disk::default();
+    let mut request = Request { options, no_build: input.no_build, imports: true, ..Request::default() };
     // The whole load has the better message for a project without a name.
     if let Ok(stack) = skep_compose::project_name(&disk, &request.options) {
-        request.stack_variables = super::variables::of_stack(api, &stack).await?;
+        (request.stack_variables, request.preview) = variables::of_stack(api, &stack).await?;
     }
     let (mut bundle, mut translation) = skep_translate::collect(&disk, &request)?;
     let mut remarks = Vec::new();
@@ -196,9 +203,20 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             (bundle, translation) = skep_translate::collect(&disk, &request)?;
         }
     }
+    if request.preview.is_some() {
+        translation.files.retain(|file| file != ".env" || input.project.env_files.contains(file));
+        let names = Vec::from_iter(request.stack_variables.keys().map(String::as_str)).join(", ");
+        let names = if names.is_empty() { "none yet" } else { &names };
+        remarks.push(format!("In place of env files, the preview has the variables of `skep env`: {names}."));
+    }
     if form != Form::Quiet {
         remarks.insert(0, format!("Read {}.", translation.files.join(", ")));
         to_stderr(&Vec::from_iter(remarks.iter().map(|remark| Line::text(remark))));
+    }
+    // An operator may build only for a preview that exists.
+
+    if request.preview.is_some() && builds && !translation.builds.is_empty() {
+        api.post(&format!("{}/reservation", path(&bundle.name)), &()).await?;
     }
     if builds {
         build::build_all(api, &translation, &mut bundle, input.pull, form).await?;
@@ -212,7 +230,10 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         parameters,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },
         body: serde_json::to_vec(&bundle)?.into(),
-        short_body: super::contents::shorten(api, bundle, &translation.shipped).await?,
+        short_body: match request.preview {
+            Some(_) => None,
+            None => super::contents::shorten(api, bundle, &translation.shipped).await?,
+        },
         stack: translation.wish.name.clone(),
         local_data: translation.withheld.clone(),
     })

@@ -58,6 +58,9 @@ pub(super) struct InputFlags {
     /// Leave the services that the named ones depend on as they are
     #[arg(long, requires = "services")]
     pub(super) no_deps: bool,
+    /// Deploy a preview with this name, such as a branch's, and leave the stack itself alone; see `skep preview`
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = complete::previews())]
+    pub(super) preview: Option<String>,
     /// Replace the tasks even if nothing has changed
     #[arg(long)]
     pub(super) force_recreate: bool,
@@ -108,13 +111,13 @@ impl LeaveFlag {
 #[derive(Args, Default)]
 pub(super) struct FollowFlags {
     /// Deploy every new commit of the branch from now on, in your role; prints the webhook and its secret once
-    #[arg(long, requires = "git", conflicts_with = "services", help_heading = GIT)]
+    #[arg(long, requires = "git", conflicts_with_all = ["services", "preview"], help_heading = GIT)]
     pub(super) watch: bool,
     /// Time between two looks at the branch [default: 1m]
     #[arg(long, value_name = "DURATION", requires = "watch", value_parser = crate::time::seconds, help_heading = GIT)]
     pub(super) interval: Option<u64>,
     /// Stop following the branch; without --git nothing is deployed
-    #[arg(long, requires = "name", conflicts_with = "watch", help_heading = GIT)]
+    #[arg(long, requires = "name", conflicts_with_all = ["watch", "preview"], help_heading = GIT)]
     pub(super) unwatch: bool,
 }
 

@@ -1,6 +1,8 @@
 //! Removes stacks, for `skep stack rm` and `skep down`.
 
 use bytes::Bytes;
+use skep_model::overview::PreviewList;
+use skep_model::stack::previews::split;
 
 use super::change::explain_old_daemon;
 use super::path;
@@ -9,15 +11,22 @@ use crate::consent;
 use crate::output::{Line, to_stdout};
 
 /// Asks on a terminal. A script is not asked, as with docker.
-pub(super) fn confirm(stacks: &str, is_forced: bool) -> anyhow::Result<()> {
+pub(super) async fn confirm(api: &Api, stacks: &[String], is_forced: bool) -> anyhow::Result<()> {
     if is_forced || !consent::has_terminal() {
         return Ok(());
     }
-    consent::explain(&[
-        format!("This removes the services, networks, secrets, configs and history of {stacks}."),
-        "The volumes and the variables of `skep env` stay.".to_owned(),
-        "`skep stop` would keep everything.".to_owned(),
-    ]);
+    let mut sentences = Vec::new();
+    for stack in stacks {
+        sentences.push(match is_preview(api, stack).await {
+            true => format!("This removes the preview {stack} with its variables and volumes."),
+            false => format!(
+                "This removes the services, networks, secrets, configs, history and branch previews of {stack}. Its \
+                 volumes and the variables of `skep env` stay."
+            ),
+        });
+    }
+    sentences.push("`skep stop` would keep everything.".to_owned());
+    consent::explain(&sentences);
     consent::ask()
 }
 
@@ -33,4 +42,10 @@ pub(super) async fn remove(api: &Api, stacks: &[String], detach: bool) -> anyhow
     }
     anyhow::ensure!(errors.is_empty(), errors.join("\n"));
     Ok(())
+}
+
+pub(super) async fn is_preview(api: &Api, stack: &str) -> bool {
+    let Some((production, _)) = split(stack) else { return false };
+    let list = api.get::<PreviewList>(&format!("{}/previews", path(production))).await;
+    list.is_ok_and(|list| list.previews.iter().any(|row| row.stack.name == stack))
 }

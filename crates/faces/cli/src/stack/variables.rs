@@ -10,6 +10,7 @@ use serde_json::json;
 use skep_api::stack::{VariableList, VariableRow};
 use skep_compose::{Files, MemoryFiles, limits, load_literal_variables};
 use skep_model::stack::plan::HIDDEN;
+use skep_model::stack::previews::{ALL, PreviewIdentity, split};
 use skep_model::stack::variables::{StackVariable, VariableChange, Variables, check_name};
 
 use super::change::Change;
@@ -89,12 +90,12 @@ impl EnvCommand {
     }
 }
 
-async fn fetch(api: &Api, stack: &str) -> anyhow::Result<VariableList> {
+pub(super) async fn fetch(api: &Api, stack: &str) -> anyhow::Result<VariableList> {
     api.get(&format!("{}/variables", path(stack))).await
 }
 
-/// Returns the variables with which a deploy reads the project.
-pub(super) async fn of_stack(api: &Api, stack: &str) -> anyhow::Result<Variables> {
+/// Returns the variables with which a deploy reads the project, and whether it is a preview.
+pub(super) async fn of_stack(api: &Api, stack: &str) -> anyhow::Result<(Variables, Option<PreviewIdentity>)> {
     let list = match fetch(api, stack).await {
         // The daemon is older, or the plan will be refused for the same reason.
         Err(error)
@@ -105,13 +106,15 @@ pub(super) async fn of_stack(api: &Api, stack: &str) -> anyhow::Result<Variables
         list => list?,
     };
     let own = list.variables.into_iter().filter(|row| row.origin.is_empty());
-    Ok(own
-        .map(|row| (row.name, StackVariable { value: row.value.unwrap_or_default(), is_secret: row.secret }))
-        .collect())
+    Ok((
+        own.map(|row| (row.name, StackVariable { value: row.value.unwrap_or_default(), is_secret: row.secret }))
+            .collect(),
+        list.preview,
+    ))
 }
 
 async fn list(api: &Api, stack: &str, list: List) -> anyhow::Result<()> {
-    let VariableList { revision, variables } = fetch(api, stack).await?;
+    let VariableList { revision, variables, .. } = fetch(api, stack).await?;
     let row = |row: VariableRow| {
         let hidden = if row.secret { "(secret)" } else { HIDDEN };
         let origin = if row.origin.is_empty() { "the stack" } else { &row.origin };
@@ -125,7 +128,11 @@ async fn list(api: &Api, stack: &str, list: List) -> anyhow::Result<()> {
 }
 
 fn not_deployed(stack: &str) -> Line {
-    Line::text(&format!("The swarm has no files of a stack {stack}, so its variables wait for `skep deploy`."))
+    if split(stack).is_some_and(|(_, name)| name == ALL) {
+        return Line::text("New previews begin with these variables. Those that run keep theirs: use --preview NAME.");
+    }
+    let flag = if split(stack).is_some() { format!(" -p {stack}") } else { String::new() };
+    Line::text(&format!("The swarm has no files of a stack {stack}, so its variables wait for `skep deploy{flag}`."))
 }
 
 async fn set(api: &Api, stack: &str, flags: SetFlags) -> anyhow::Result<u8> {

@@ -72,9 +72,9 @@ impl Verb {
         match self {
             Self::Ps(verb) => verb.perform(lists::tasks).await?,
             Self::Logs(verb) => verb.perform(logs::run).await?,
-            Self::Run(verb) => return verb.perform(run::run).await,
-            Self::Exec(verb) => return verb.perform(process::exec).await,
-            Self::Cp(verb) => verb.perform(copy::run).await?,
+            Self::Run(verb) => return verb.perform_awake(run::run).await,
+            Self::Exec(verb) => return verb.perform_awake(process::exec).await,
+            Self::Cp(verb) => verb.perform_awake(copy::run).await?,
             Self::Restart(verb) => verb.announced()?.perform(lifecycle::restart).await?,
             Self::Stop(verb) => verb.announced()?.perform(lifecycle::stop).await?,
             Self::Start(verb) => verb.announced()?.perform(lifecycle::start).await?,
@@ -88,6 +88,14 @@ impl Verb {
 impl<T: Args> OnStack<T> {
     pub(super) fn announced(self) -> anyhow::Result<Self> {
         self.daemon.announce().and(Ok(self))
+    }
+
+    async fn perform_awake<R>(self, work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>) -> anyhow::Result<R> {
+        self.perform(async |api: &Api, stack: &str, flags| {
+            Box::pin(lifecycle::wake(api, stack)).await?;
+            work(api, stack, flags).await
+        })
+        .await
     }
 
     pub(super) async fn perform<R>(

@@ -9,7 +9,8 @@ export const isAdmin = () => user.Role === "admin";
 export const ownStacks = () => user.Role.split(/[:,]/).slice(1);
 export const isOperator = () => isAdmin() || ownStacks().length > 0;
 /** @param {string} [stack] */
-export const mayChange = (stack = "") => isAdmin() || ownStacks().includes(stack);
+export const mayChange = (stack = "") =>
+  isAdmin() || ownStacks().some((own) => own === stack || stack.startsWith(`${own.replace(/--all$/, "")}--`));
 
 const csrf = () => localStorage.getItem("csrf") ?? "";
 

@@ -32,6 +32,7 @@ import { History } from "../stacks/history.js";
 import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
 import { reviewRedeploy, reviewRollback } from "../stacks/plan.js";
+import { Previews, REMOVES_PREVIEW } from "../stacks/previews.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
 import { Variables } from "../stacks/variables.js";
@@ -93,8 +94,8 @@ const creation = (view) => [
 
 /** @param {string} name */
 function removal(name) {
-  const text = "Removes its services, networks, secrets, configs and history. Volumes stay, with their data.";
-  return action("Remove", name, text, async () => {
+  const text = "Removes its services, networks, secrets, configs, history and branch previews. Volumes stay, with their data.";
+  return action("Remove", name, swarm.Stacks.get(name)?.PreviewOf ? REMOVES_PREVIEW : text, async () => {
     await remove(url`/skep/stacks/${name}`);
     location.assign("#/stacks");
     return `${name} is being removed.`;
@@ -103,7 +104,7 @@ function removal(name) {
 
 /** @param {{ stack: StackRow, view?: string }} props */
 function Stack({ stack, view }) {
-  const { Name, Health, Revision, Git } = stack;
+  const { Name, Health, Revision, Git, PreviewOf } = stack;
   /** @type {{ data?: StackDetail, error?: string }} */
   const { data, error } = useGet(url`/skep/stacks/${Name}`, swarm.Index);
   const rollBack = data?.RollbackTo
@@ -119,7 +120,8 @@ function Stack({ stack, view }) {
     Variables: mayDeploy(Name) && html`<${Variables} stack=${Name} />`,
     Command: mayDeploy(Name) && (data ? html`<${OneOffCommand} stack=${Name} detail=${data} />` : loading(error)),
     Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
-    Git: mayDeploy(Name) && html`<${GitForm} stack=${stack} />`,
+    Git: mayDeploy(Name) && !PreviewOf && html`<${GitForm} stack=${stack} />`,
+    Previews: !isNamespace(Name) && !PreviewOf && html`<${Previews} stack=${Name} />`,
   };
   const chores = [
     services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name),
@@ -133,6 +135,7 @@ function Stack({ stack, view }) {
     ${trail(link("#/stacks", "Stacks"))}
     ${heading(Name, healthBadge(Health), mayDeploy(Name) && [...chores, rollBack, removal(Name)])}
     ${meta(
+      PreviewOf && ["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)],
       Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : origin,
       stack.DeployedAt && [ago(stack.DeployedAt), stack.Author && ` by ${stack.Author}`],
       count(stack.Services, "service"),

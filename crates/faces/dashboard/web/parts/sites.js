@@ -9,6 +9,10 @@ import { ask, field } from "./dialog.js";
 
 const MAX_LINKS = 3;
 
+/** @param {string} href */
+export const visit = (href) =>
+  html`<a href=${href} target="_blank" rel="noreferrer">${href.replace("https://", "")}</a>`;
+
 /**
  * Returns a column with the URLs of each row's services, or none if no row has any.
  * @template T
@@ -21,8 +25,6 @@ export function useSiteColumn(rows, servicesOf) {
   const sites = new Map(Object.entries(useGet("/skep/sites", swarm.Index).data ?? {}));
   /** @param {T} row */
   const urls = (row) => [...new Set(servicesOf(row).flatMap(({ Name }) => sites.get(Name) ?? []))];
-  /** @param {string} href */
-  const visit = (href) => html`<a href=${href} target="_blank" rel="noreferrer">${href.replace("https://", "")}</a>`;
   /** @param {string[]} all */
   const links = (all) => [commas(all.slice(0, MAX_LINKS).map(visit)), all.length > MAX_LINKS && ", …"];
   return rows.some((row) => urls(row).length > 0)

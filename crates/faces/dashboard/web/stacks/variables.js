@@ -22,8 +22,8 @@ const COLUMNS = [
   ["From", (row) => row.Origin || "the stack"],
 ];
 
-/** @param {{ stack: string }} props */
-export function Variables({ stack }) {
+/** @param {{ stack: string, isShared?: boolean }} props */
+export function Variables({ stack, isShared }) {
   const path = url`/skep/stacks/${stack}/variables`;
   /** @type {{ data?: { Revision: number, Variables: VariableRow[] }, error?: string }} */
   const { data, error } = useGet(path, swarm.Index);
@@ -50,7 +50,7 @@ export function Variables({ stack }) {
         "textarea",
       ),
       !row?.Secret && field(SECRET, { type: "checkbox", required: false }),
-      field(LATER, { type: "checkbox", required: false }),
+      !isShared && field(LATER, { type: "checkbox", required: false }),
     ];
     /** @param {Json} values */
     const run = (values) =>
@@ -70,10 +70,10 @@ export function Variables({ stack }) {
     !row.Origin && reviewButton("Unset", () => review({ Unset: [row.Name] }), row.Name),
   ];
   return html`
-    ${data?.Revision === 0 && html`<p class="note">The swarm does not have this stack's files, so variables wait for its next deploy.</p>`}
+    ${data?.Revision === 0 && !isShared && html`<p class="note">The swarm does not have this stack's files, so variables wait for its next deploy.</p>`}
     ${table("variables", { data: data?.Variables, error }, COLUMNS, actions)}
     <p class="row">
       ${data && button("Add a variable", () => edit())}
-      <span class="dim">The stack's own variables win over the files of every later deploy.</span>
+      <span class="dim">${isShared ? "Previews read no env files." : "The stack's own variables win over the files of every later deploy."}</span>
     </p>`;
 }

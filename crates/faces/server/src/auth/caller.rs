@@ -48,6 +48,9 @@ impl Credential {
 pub(crate) struct Caller {
     /// `account ada`, `oidc ada@example.com [sub 42]`, `token ci` or `read-only socket`.
     pub(crate) name: String,
+    /// The role of the account or token.
+    pub(crate) granted: Role,
+    /// The same with the previews that it had when the request began.
     pub(crate) role: Role,
     pub(crate) session: Option<Session>,
     ends: Option<Timestamp>,
@@ -56,7 +59,7 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn identify(node: &Node, credential: Credential) -> Result<Self> {
-        let (name, role, ends, session) = match &credential {
+        let (name, granted, ends, session) = match &credential {
             Credential::Socket => ("read-only socket".to_owned(), Role::ReadOnly, None, None),
             Credential::Token(text) => {
                 let found = token::find(&node.view()?, text, now());
@@ -72,7 +75,8 @@ impl Caller {
                 (format!("{kind} {}", session.user), role, Some(session.ends), Some(session))
             }
         };
-        Ok(Self { name, role, session, ends, credential })
+        let role = node.view().map_or_else(|_| granted.clone(), |view| view.role_with_previews(&granted));
+        Ok(Self { name, granted, role, session, ends, credential })
     }
 
     /// Returns the caller's account or token; `None` after single sign-on.
@@ -87,7 +91,8 @@ impl Caller {
 
     /// Whether the credential is still valid, with the same role.
     pub(crate) fn is_current(&self, node: &Node) -> bool {
-        Self::identify(node, self.credential.clone()).is_ok_and(|present| present == *self)
+        Self::identify(node, self.credential.clone())
+            .is_ok_and(|present| Self { role: self.role.clone(), ..present } == *self)
     }
 
     /// Completes when the credential has ended or its role has changed.

@@ -240,7 +240,7 @@ async fn finish_oidc(
 }
 
 async fn inspect(State(state): State<ServerState>, caller: Option<Extension<Caller>>) -> Json<Identity> {
-    let Some(Extension(Caller { name, role, session, .. })) = caller else {
+    let Some(Extension(Caller { name, granted: role, session, .. })) = caller else {
         return Json(Identity { name: "owner".to_owned(), role: Role::Admin, recovery_codes: None });
     };
     let view = state.node().view().unwrap_or_default();

@@ -3,6 +3,7 @@
 mod chores;
 mod deploy;
 mod git;
+mod previews;
 pub(super) mod progress;
 mod sites;
 mod variables;
@@ -17,6 +18,7 @@ use skep_access::rollback_target;
 use skep_api::stack::{RevisionFiles, StackDiff, TemplateRow};
 use skep_model::overview::{RevisionRow, StackDetail, StackRow};
 use skep_model::stack::Stack;
+use skep_model::stack::previews::Preview;
 use skep_monitor::stacks;
 use skep_os::clock::now;
 use skep_store::View;
@@ -41,7 +43,7 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/skep/stacks/{name}", Need::Read, inspect)
             .manual(doc("Describes a stack's services, routes, volumes and health.").returns::<StackDetail>()),
         delete("/skep/stacks/{name}", Need::Stack, remove).manual(
-            doc("Removes a stack with its history. Its volumes stay.")
+            doc("Removes a stack with its history. Its volumes stay, unless it is a preview.")
                 .query("wait", "With `1`, the response comes when the stack is gone, or fails after 10 minutes.")
                 .status(204),
         ),
@@ -59,10 +61,19 @@ pub(crate) fn routes() -> Vec<Route> {
                 .returns::<RevisionFiles>(),
         ),
     ];
-    [own, deploy::routes(), chores::routes(), progress::routes(), git::routes(), sites::routes(), variables::routes()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        own,
+        deploy::routes(),
+        chores::routes(),
+        progress::routes(),
+        git::routes(),
+        previews::routes(),
+        sites::routes(),
+        variables::routes(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 fn no_stack(name: &str) -> ApiError {
@@ -159,4 +170,5 @@ async fn remove(
 /// A deploy may bring the stack back before its removal has ended.
 fn is_being_removed(view: &View, name: &str) -> bool {
     view.get::<Stack>(name).is_some_and(|stack| stack.spec.is_removed)
+        || view.get::<Preview>(name).is_some_and(|preview| preview.spec.is_removed)
 }

@@ -41,7 +41,10 @@ pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> 
     if images.is_empty() {
         return Ok(());
     }
-    let known = Known::of(request.view, stacks);
+    // A preview may run the images that production pulls, but not its builds, which may hold its passwords.
+    let specs = admitted.batch.changes.iter().flat_map(written_specs);
+    let production = specs.filter_map(|spec| request.view.preview_with(spec)).map(|preview| preview.production).next();
+    let known = Known::of(request.view, stacks, production);
     images.retain(|image, _| !known.own.contains(image) && !pin_of(image).is_some_and(|id| known.own.contains(id)));
     let found = &request.facts.images_on_nodes;
     let lacking = images.iter().filter(|(image, _)| !found.contains_key(**image));
@@ -94,12 +97,13 @@ fn builder(image: &str) -> Option<String> {
 }
 
 impl<'a> Known<'a> {
-    fn of(view: &'a View, stacks: &BTreeSet<String>) -> Self {
+    fn of(view: &'a View, stacks: &BTreeSet<String>, production: Option<&str>) -> Self {
         let mut known = Self::default();
         let of_services =
             view.services().flat_map(|service| std::iter::once(&service.spec).chain(service.previous_spec.as_deref()));
         for spec in of_services.chain(view.all::<Revision>().flat_map(|revision| specs_of(revision.spec))) {
             let is_own = spec.labels.get(STACK_LABEL).is_some_and(|stack| stacks.contains(stack));
+            let is_production = production.is_some_and(|name| skep_routes::claims::owner(spec) == name);
             let names = if is_own { &mut known.own } else { &mut known.used_by_others };
             names.extend(spec.task.named_images());
             if !is_own {
@@ -108,9 +112,11 @@ impl<'a> Known<'a> {
             }
             for image in spec.task.images() {
                 match builder(image) {
-                    Some(stack) if stacks.contains(&stack) => known.own.extend(pin_of(image).filter(|_| is_own)),
+                    Some(stack) if stacks.contains(&stack) && production != Some(&stack) => {
+                        known.own.extend(pin_of(image).filter(|_| is_own))
+                    }
                     Some(_) => known.foreign.extend(pin_of(image)),
-                    None => known.foreign.extend((is_bare_id(image) && !is_own).then_some(image)),
+                    None => known.foreign.extend((is_bare_id(image) && (!is_own || is_production)).then_some(image)),
                 }
             }
         }

@@ -7,7 +7,7 @@ use skep_model::access::{Account, Role, Token};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::stack::Stack;
 use skep_model::stack::git::{GitIdentity, GitSource, GitStatus, GitWish, INTERVALS, Transport};
-use skep_store::{LookupError, View};
+use skep_store::{Change, LookupError, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -88,7 +88,9 @@ pub(crate) fn follow(request: &Request<'_>, stack: &str, source: &GitSource, com
     let view = request.view;
     check_wish(&request.caller.role, stack, &source.wish)?;
     check_interval(source.interval)?;
-    if role_of(view, &source.identity, request.facts.now).as_ref() != Ok(&request.caller.role) {
+    check_is_no_preview(view, stack)?;
+    let role = role_of(view, &source.identity, request.facts.now).map(|role| view.role_with_previews(&role));
+    if role != Ok(view.role_with_previews(&request.caller.role)) {
         return Err(Denied::Forbidden("a stack can follow a branch only in the caller's own role".into()));
     }
     if view.get::<Stack>(stack).is_none_or(|stored| stored.spec.is_removed) {
@@ -104,15 +106,41 @@ pub(crate) fn unfollow(request: &Request<'_>, stack: &str) -> Result<Admitted> {
     if !may_deploy(&request.caller.role, stack) {
         return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role")));
     }
-    let removal = request.view.delete::<GitSource>(stack);
-    let removal = removal.ok_or_else(|| Denied::BadRequest(format!("the stack {stack} follows no branch")))?;
-    Ok(request.admit_as("stack.unfollow", stack, vec![removal]))
+    check_is_no_preview(request.view, stack)?;
+    let removals = end_following(request.view, stack);
+    if removals.is_empty() {
+        return Err(Denied::BadRequest(format!("the stack {stack} follows no branch")));
+    }
+    Ok(request.admit_as("stack.unfollow", stack, removals))
+}
+
+/// The stack's previews have copies of its credentials, so they stop following, too.
+fn end_following(view: &View, stack: &str) -> Vec<Change> {
+    let names = view.previews_of(stack).map(|preview| preview.name).chain([stack]);
+    names.filter_map(|name| view.delete::<GitSource>(name)).collect()
+}
+
+fn check_is_no_preview(view: &View, stack: &str) -> Result<()> {
+    match view.as_preview(stack) {
+        Some(_) => Err(Denied::BadRequest("previews follow the branches of `skep preview enable --branches`".into())),
+        None => Ok(()),
+    }
+}
+
+/// Returns the roles in which a commit is built and deployed. Whoever can push a preview's branch gets no admin's
+/// rights. Its deploy may use the images of production, and has a boundary of its own for all else.
+pub fn roles_of_commit(view: &View, stack: &str, role: &Role) -> [Role; 2] {
+    let Some(preview) = view.as_preview(stack).filter(|_| view.role_has_stack(role, stack)) else {
+        return [role.clone(), role.clone()];
+    };
+    [vec![stack], vec![stack, preview.production]]
+        .map(|stacks| Role::Operator(stacks.into_iter().map(str::to_owned).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use skep_model::stack::git::GitAddress;
-    use skep_store::{Batch, Change, Store};
+    use skep_store::{Batch, Store};
 
     use super::*;
 

@@ -130,7 +130,8 @@ fn may_deploy(view: &View, revision: &Revision) -> Verdict {
 
 /// A stack that is above its quota may stay there or shrink, so that a lowered quota blocks no release.
 fn check(view: &View, stack: &str, before: &Specs<'_>, after: &Specs<'_>) -> Verdict {
-    let Some(quota) = view.get::<Quota>(stack).map(|stored| stored.spec) else { return Ok(()) };
+    let stored = view.get::<Quota>(stack).or_else(|| view.get(view.production_of(stack)));
+    let Some(quota) = stored.map(|stored| stored.spec) else { return Ok(()) };
     for (measure, limit) in Measure::ALL.into_iter().zip([quota.nano_cpus, quota.memory_bytes, quota.replicas]) {
         let Some(limit) = limit else { continue };
         let [old, new] = [before, after].map(|specs| measure.of(view, specs));

@@ -15,8 +15,8 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use self::choose::{Catalog, Choice};
-pub(crate) use self::source::in_place;
 pub use self::source::why_not_loadable;
+pub(crate) use self::source::{in_place, isolated};
 use super::backup_target;
 use super::backups::{create_run, list};
 use super::volumes::{hostname, is_at_home, report_of, size};

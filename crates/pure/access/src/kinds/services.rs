@@ -34,6 +34,12 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
         spec.name = skep_model::names::invent(request.facts.id);
     }
     request.authorize(|operator| operator.owns(&spec.labels))?;
+    if let Some(preview) = request.view.preview_with(&spec) {
+        return Err(Denied::BadRequest(format!(
+            "the stack {} is a preview: use `skep deploy --preview {}`",
+            preview.stack, preview.name
+        )));
+    }
     pods::compile(request.view, &mut spec, None)?;
     super::registries::add_login(request.view, &mut spec);
     request.authorize(|operator| {

@@ -48,6 +48,9 @@ fn load(reader: &mut Reader, scope: Scope, include: &Node) -> Result<Node, Probl
         variable_files.extend(env_files::default_file(reader, &directory));
     }
     variable_files.retain(|file| file.as_str() != Some("/dev/null"));
+    if let Some(unread) = &mut reader.unread_files {
+        unread.extend(variable_files.drain(..).map(|file| file.printed()));
+    }
     let mut variables = scope.variables.inner();
     env_files::add_to_variables(reader, &variable_files, &mut variables)?;
 

@@ -12,6 +12,7 @@ use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{Change, View};
 
 use super::autoscaler::{Advice, Autoscaler, Sample, Tasks};
+use super::idle_previews::IdlePreviews;
 use super::meters::Meters;
 use crate::ctx::{Ctx, Decision, Fault};
 use crate::faults::{Isolation, Part};
@@ -33,6 +34,7 @@ pub(crate) struct Loads {
     autoscalers: BTreeMap<ServiceId, Autoscaler>,
     /// Counts of canaries that are not in the records yet, by service and template.
     unwritten: BTreeMap<(ServiceId, u64), Comparison>,
+    previews: IdlePreviews,
     sampled_at: Timestamp,
     steady_since: Timestamp,
     /// Kept until the writer takes them.
@@ -60,6 +62,7 @@ impl Loads {
             *self = Self { steady_since: ctx.steady_since, ..Self::default() };
         }
         let mut woken = Vec::new();
+        let mut visited = BTreeSet::new();
         let meters = Meters::of(view);
         for (node, report) in inbox {
             match report {
@@ -68,10 +71,12 @@ impl Loads {
                     let is_sane = |load: f64| (0.0..=MAX_LOAD).contains(&load);
                     reading.cores.retain(|task, cores| view.task(task).is_some() && is_sane(*cores));
                     reading.requests.retain(|service, load| meters.0.contains_key(service) && is_sane(load.in_flight));
+                    visited.extend(reading.requests.iter().filter(|(_, load)| load.was_used).map(|(id, _)| id.clone()));
                     self.take(node, reading, ctx.now);
                 }
             }
         }
+        visited.extend(woken.iter().cloned());
         let (mut sampled, mut comparisons) = (Vec::new(), BTreeMap::new());
         if ctx.now.since(self.sampled_at) >= SAMPLE_PAUSE {
             self.sampled_at = ctx.now;
@@ -84,6 +89,9 @@ impl Loads {
             let mut plan = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
             for id in &woken {
                 plan.part(Part::Service(id.clone()), |plan| self.wake(plan, id));
+            }
+            if !sampled.is_empty() || !visited.is_empty() {
+                plan.part(Part::Step("the idle previews"), |plan| self.previews.decide(plan, &meters, &visited));
             }
             for service in &sampled {
                 plan.part(Part::Service(service.id.clone()), |plan| self.scale(plan, service));

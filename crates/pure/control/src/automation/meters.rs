@@ -11,6 +11,8 @@ use skep_model::load::{CanaryShare, Meter};
 use skep_model::service::Service;
 use skep_model::settings::Settings;
 use skep_model::stack::chores::ServiceStop;
+use skep_model::stack::previews::Preview;
+use skep_routes::selection::may_have_routes;
 use skep_store::{Event, Object, View};
 
 /// Every host gets all of them, because a request can arrive at any.
@@ -22,6 +24,7 @@ impl Meters {
             let records = view.all::<AutomationRecord>();
             let measured = records.filter(|record| record.spec.scaling.is_some() || record.spec.trial.is_some());
             let services = measured.filter_map(|record| view.find_service(record.name).ok());
+            let services = services.chain(view.all::<Preview>().flat_map(|preview| view.services_of(preview.name)));
             Self(services.filter_map(|service| Some((service.id.clone(), meter(view, service)?))).collect())
         })
     }
@@ -31,6 +34,7 @@ impl Meters {
             || event.is_about::<AutomationRecord>()
             || event.is_about::<Settings>()
             || event.is_about::<ServiceStop>()
+            || event.is_about::<Preview>()
     }
 }
 
@@ -48,6 +52,9 @@ fn meter(view: &View, service: &Service) -> Option<Meter> {
         meter.canary = Some(CanaryShare { spec_version, percent, tasks: tasks.map(|task| task.id.clone()).collect() });
         meter.counts_requests = true;
     }
-    // No request wakes a stopped service.
-    (meter != Meter::default() && !view.is_stopped(&service.id)).then_some(meter)
+    if view.preview_with(&service.spec).is_some() && may_have_routes(&service.spec) {
+        (meter.counts_requests, meter.may_sleep) = (true, true);
+    }
+    // No request wakes a service that a user has stopped.
+    (meter != Meter::default() && (view.is_sleeper(service) || !view.is_stopped(&service.id))).then_some(meter)
 }

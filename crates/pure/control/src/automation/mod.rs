@@ -10,6 +10,7 @@
 mod autoscaler;
 pub mod commands;
 mod describe;
+mod idle_previews;
 pub mod images;
 mod loads;
 mod meters;

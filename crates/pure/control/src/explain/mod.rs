@@ -180,6 +180,9 @@ impl<'a> ServiceContext<'a> {
         };
         let is_whole = census.missing == 0 && busy <= wanted;
         match self.service.spec.mode {
+            _ if self.view.is_stopped(&self.service.id) && self.view.is_sleeper(self.service) => {
+                (format!("{name}: asleep until its preview gets a request, or `skep start`."), true)
+            }
             _ if self.view.is_stopped(&self.service.id) => {
                 (format!("{name}: stopped by a user. `skep start` or a deploy starts it."), true)
             }

@@ -82,12 +82,13 @@ pub fn kept_images(view: &View) -> BTreeSet<&str> {
 }
 
 /// Returns the images that a restored swarm needs, each with whether only nodes are known to have it. A deploy under
-/// way needs those of both its ends.
+/// way needs those of both its ends. Previews are left out.
 pub fn images_in_use(view: &View) -> BTreeMap<&str, bool> {
     let busy = view.all::<Stack>().filter(|stack| stack.spec.is_busy(stack.status));
     let ends = busy.flat_map(|stack| view.coming_revision(stack.name).into_iter().chain(view.last_good(stack.name)));
     let of_revisions = ends.flat_map(|revision| revision.content.services.values()).map(|entry| &entry.spec);
-    let images = view.services().map(|service| &service.spec).chain(of_revisions).flat_map(|spec| spec.task.images());
+    let specs = view.services().map(|service| &service.spec).chain(of_revisions);
+    let images = specs.filter(|spec| view.preview_with(spec).is_none()).flat_map(|spec| spec.task.images());
     let holdings = Holdings::of(view);
     images.map(|image| (image, holdings.is_unpublished(image))).collect()
 }

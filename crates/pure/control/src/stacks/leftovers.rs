@@ -1,18 +1,29 @@
-//! Removes what a stack no longer needs between deploys: old revisions and networks, or the whole stack. Volumes always
-//! stay.
+//! Removes what a stack no longer needs between deploys: old revisions and networks, or the whole stack. Volumes stay,
+//! except those of a preview.
 
-use skep_model::resource::Stored;
+use std::time::Duration;
+
+use skep_model::backup::BackupRun;
+use skep_model::resource::{Resource, Stored};
+use skep_model::stack::previews::Preview;
 use skep_model::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
+use skep_model::volume::Volume;
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 
 use crate::plan::Plan;
+
+/// Shorter than for other data, because each branch may have had a copy of the database.
+const PREVIEW_DATA_KEPT: Duration = Duration::from_hours(1);
 
 pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
     if stack.spec.is_removed {
         remove_stack(plan, view, stack.name);
     } else if stack.spec.is_edited && is_taken_apart(view, stack.name) {
         forget(plan, view, stack.name);
+        if let Some(preview) = view.get::<Preview>(stack.name) {
+            plan.push(view.put(Resource::new(stack.name, Preview { is_removed: true, ..preview.spec.clone() })));
+        }
     } else {
         let revisions = view.revisions(stack.name);
         let good = view.last_good(stack.name);
@@ -99,5 +110,37 @@ fn remove_revisions(
     plan.push(view.put(stack.with_status(status)));
     for removal in surplus.iter().filter_map(|number| view.delete::<Revision>(&Revision::key(stack.name, *number))) {
         plan.push(removal);
+    }
+}
+
+/// Ends the previews whose stacks are gone. Their data is set aside, and deleted later.
+pub(super) fn remove_previews(plan: &mut Plan, view: &View) {
+    let removed = view.all::<Preview>().filter(|preview| preview.spec.is_removed).map(|preview| preview.name);
+    for stack in removed.filter(|stack| view.get::<Stack>(stack).is_none()) {
+        // A copy under another name keeps the label. A user may also have given a volume to another stack.
+        let is_own = |volume: &Stored<'_, Volume>| {
+            let mut mounts = view.services().flat_map(|service| service.spec.task.mounts());
+            is_of(stack, &volume.spec.labels)
+                && volume.name.starts_with(&format!("{stack}_"))
+                && mounts.all(|mount| mount.source != volume.name)
+        };
+        let volumes = Vec::from_iter(view.all::<Volume>().filter(is_own));
+        let mut runs = view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended());
+        let is_restoring =
+            runs.any(|run| run.spec.work.volumes().iter().any(|name| name.starts_with(&format!("{stack}_"))));
+        if is_restoring || volumes.iter().any(|volume| volume.status.moving.is_some()) {
+            continue;
+        }
+        for volume in volumes.iter().filter(|volume| volume.status.home.node().is_some()) {
+            let mut status = volume.status.clone();
+            status.forget();
+            status.spent = volume.status.data_as_spent(volume.spec, plan.now());
+            status.spent.iter_mut().for_each(|copy| copy.kept_until = Some(plan.now().plus(PREVIEW_DATA_KEPT)));
+            status.spent.extend(volume.status.spent.iter().cloned());
+            plan.push(view.put(volume.with_status(status)));
+        }
+        if let Some(removal) = view.delete::<Preview>(stack) {
+            plan.push(removal);
+        }
     }
 }

@@ -64,6 +64,9 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
             plan.part(part(), |plan| leftovers::remove(plan, &view, &stack));
         }
     }
+    if may_have_leftovers {
+        plan.part(Part::Step("the removed previews"), |plan| leftovers::remove_previews(plan, &view));
+    }
     if dirty.everything && view.is_converted() {
         plan.part(Part::Step("the old secrets and configs"), sweep::unused_versions);
     }

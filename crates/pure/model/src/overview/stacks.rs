@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ServiceRow;
 use crate::explain::Finding;
+use crate::stack::previews::PreviewSettings;
 
 /// The state of a service, stack or revision, as every list shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,8 @@ pub struct StackRow {
     pub deploy_failure: String,
     /// Null unless the stack follows a branch.
     pub git: Option<GitRow>,
+    /// The stack of which this one is a preview; else empty.
+    pub preview_of: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +75,27 @@ pub struct GitRow {
     pub commit: String,
     /// A sentence if the repository cannot be read or the last commit was refused; else empty.
     pub error: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PreviewList {
+    /// Null while the stack's previews are off.
+    pub settings: Option<PreviewSettings>,
+    pub previews: Vec<PreviewRow>,
+    /// Sentences on the branches that get no preview.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PreviewRow {
+    pub name: String,
+    /// Empty for a preview of `skep deploy --preview`.
+    pub branch: String,
+    #[serde(rename = "URLs")]
+    pub urls: Vec<String>,
+    pub stack: StackRow,
 }
 
 /// All that a picture of a stack needs.

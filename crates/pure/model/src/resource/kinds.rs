@@ -25,6 +25,7 @@ use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
 use crate::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::stack::git::{GitSource, GitStatus};
+use crate::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
 use crate::stack::variables::KeptVariables;
 use crate::stack::{Revision, Stack, StackStatus};
 use crate::verdict::SiteVerdict;
@@ -136,6 +137,8 @@ kinds! {
     "pulled-tags": spec PulledTags, status (), format 3;
     "kept-variables": spec KeptVariables, status (), format 3;
     "registry-login": spec RegistryLogin, status (), format 3;
+    "preview-rules": spec PreviewRules, status LeftOutBranches, format 3;
+    "preview": spec Preview, status Sleepers, format 3;
 }
 
 impl crate::backup::TargetSlot {

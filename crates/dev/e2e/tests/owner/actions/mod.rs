@@ -8,6 +8,7 @@ mod compose;
 mod files;
 mod hosts;
 mod services;
+mod verbs;
 mod volumes;
 
 use crate::owner::judge::Verdict;
@@ -57,6 +58,11 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("compose-up", 2, is_stack, compose::up_beside),
     live("compose-run", 2, is_stack, compose::run_beside),
     live("restart", 1, always, services::restart),
+    live("stop", 1, is_stack, verbs::stop),
+    live("run", 1, is_stack, verbs::run),
+    live("set-variable", 1, is_stack, verbs::set_variable),
+    live("down", 1, is_stack, verbs::down),
+    live("preview", 2, is_stack, verbs::preview),
     live("crash", 1, always, services::crash),
     live("scale", 2, |_, kind| kind != Kind::Media, services::scale),
     live("constrain", 2, always, services::constrain),

@@ -36,6 +36,11 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
         "`skep down` removes the whole stack. Use `skep stop {}`, or deploy a file without that service",
         flags.services.join(" ")
     );
+    let stacks = [stack.to_owned()];
+    if removal::is_preview(api, stack).await {
+        removal::confirm(api, &stacks, flags.force).await?;
+        return removal::remove(api, &stacks, false).await;
+    }
     let detail: StackDetail = match api.get(&path(stack)).await {
         Err(error) if refusal(&error) == Some(StatusCode::NOT_FOUND) => {
             ensure!(
@@ -49,7 +54,7 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
     };
     let volumes = if flags.volumes { own_volumes(api, &detail).await? } else { Vec::new() };
     if volumes.is_empty() {
-        removal::confirm(stack, flags.force)?;
+        removal::confirm(api, &stacks, flags.force).await?;
     } else if !flags.force {
         consent::explain(&[format!(
             "This removes the stack {stack}, and gives up THE DATA in {}.",
@@ -64,7 +69,7 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
         }
         stopped => stopped?,
     }
-    removal::remove(api, &[stack.to_owned()], false).await?;
+    removal::remove(api, &stacks, false).await?;
     for volume in volumes {
         consent::explain(&[format!("{volume}: {}", Sacrifice::Forget.submit(api, &volume, false).await?.join(" "))]);
     }

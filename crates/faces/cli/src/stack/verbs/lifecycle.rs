@@ -94,6 +94,20 @@ pub(super) async fn start(api: &Api, stack: &str, flags: StartFlags) -> anyhow::
     wait(api, stack, &flags, services, &Goal::Started).await
 }
 
+/// Starts the services of a preview that sleeps.
+pub(super) async fn wake(api: &Api, stack: &str) -> anyhow::Result<()> {
+    if skep_model::stack::previews::split(stack).is_none() {
+        return Ok(());
+    }
+    let (detail, _) = members::with_tasks(api, stack).await?;
+    let asleep = detail.services.into_iter().filter(|member| member.service.health.state == "asleep");
+    let services = Vec::from_iter(asleep.map(|member| member.short_name));
+    if services.is_empty() || detail.stack.preview_of.is_empty() {
+        return Ok(());
+    }
+    start(api, stack, StartFlags { named: Services { services, ..Services::default() }, ..StartFlags::default() }).await
+}
+
 pub(super) async fn restart(
     api: &Api,
     stack: &str,

@@ -47,7 +47,8 @@ async fn list(State(state): State<ServerState>, Path(name): Path<String>) -> Res
 }
 
 fn describe(view: &View, stack: &str) -> VariableList {
-    let mut list = VariableList::default();
+    let preview = view.as_preview(stack).map(|preview| preview.identity());
+    let mut list = VariableList { preview, ..VariableList::default() };
     for (name, variable) in view.stack_variables(stack) {
         let (secret, origin) = (variable.is_secret, String::new());
         list.variables.push(VariableRow { name, value: (!secret).then_some(variable.value), secret, origin });

@@ -67,7 +67,7 @@ fn loader(view: &View, name: &str, command: &str, content: Option<&Content>) -> 
 }
 
 /// The main container without its networks, its labels and its way to change any data.
-fn isolated(task: &TaskSpec, mount_point: &str) -> TaskSpec {
+pub(crate) fn isolated(task: &TaskSpec, mount_point: &str) -> TaskSpec {
     let mut container = task.container.clone();
     container.labels.clear();
     // A health check may need the tables.

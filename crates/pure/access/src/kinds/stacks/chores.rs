@@ -8,6 +8,7 @@ use skep_model::reference::Reference;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::service::Service;
 use skep_model::stack::chores::{PulledTags, ServiceStop};
+use skep_model::stack::previews::Preview;
 use skep_model::stack::{Condition, Content, Gate, Stack};
 use skep_model::task_end::has_ended_well;
 use skep_store::{Change, ObjectKey, View};
@@ -70,6 +71,11 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
         }
     };
     let mut admitted = request.admit_as(action, &wish.stack, changes);
+    if let Some(preview) = request.view.get::<Preview>(&wish.stack).filter(|_| wish.chore == Chore::Stop) {
+        // No request wakes what a user has stopped.
+        let sleepers = preview.status - &services.iter().map(|service| service.id.clone()).collect();
+        admitted.batch.changes.push(request.view.put(preview.with_status(sleepers)));
+    }
     admitted.batch.changes.extend(grace_periods(request.view, wish, &services)?);
     guard(request.view, &mut admitted.batch, services.iter().map(|service| ObjectKey::Service(service.id.clone())));
     admitted.reply.services = services.iter().map(|service| service.spec.name.clone()).collect();
@@ -149,7 +155,7 @@ fn left_running(present: &Present<'_>, content: &Content, stopped: &BTreeSet<Str
     running.filter_map(sentence).collect()
 }
 
-fn stop(present: &Present<'_>, content: &Content, services: &[&Service]) -> Vec<Change> {
+pub(super) fn stop(present: &Present<'_>, content: &Content, services: &[&Service]) -> Vec<Change> {
     let view = present.view;
     let mut dependants = BTreeMap::<String, BTreeSet<String>>::new();
     for name in services.iter().map(|service| &service.spec.name) {

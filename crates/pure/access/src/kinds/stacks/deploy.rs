@@ -12,14 +12,14 @@ use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_model::{Labels, NodeId, STACK_LABEL};
-use skep_store::{Format, View};
+use skep_store::{Change, Format, View};
 
 use super::images::Pins;
-use super::present::{Present, replicas};
+use super::present::{Present, may_change_stack, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{chores, clashes, data, kept_labels, members, order, selection, specs, steps, variables};
+use super::{chores, clashes, data, kept_labels, members, order, previews, selection, specs, steps, variables};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -39,6 +39,23 @@ struct Versions<'a> {
 }
 
 pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<Admitted> {
+    let view = request.view;
+    let Some(preview) = view.as_preview(&deployment.wish.name) else { return admit(request, deployment, Vec::new()) };
+    may_change_stack(view, request.caller, preview.stack)?;
+    let creation = previews::records::creation(view, preview)?;
+    let mut adapted = deployment.clone();
+    let mut warnings = Vec::new();
+    for wish in adapted.with_old_variables.iter_mut().chain([&mut adapted.wish]) {
+        warnings = previews::services::adapt(view, preview, wish)?;
+        if preview.rules.copies_backup {
+            previews::backup::add_password_hooks(wish);
+        }
+    }
+    Ok(admit(request, &adapted, creation)?.warning(warnings))
+}
+
+/// `beside` has changes for the batch with the revision.
+fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) -> Result<Admitted> {
     let wish = &deployment.wish;
     let present = Present::open(request, &wish.name, &deployment.basis)?;
     check_limits(wish)?;
@@ -67,7 +84,14 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     }
     check_external_volumes(request.view, wish)?;
     pins.require_all()?;
-    data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
+    let data_step = match request.view.as_preview(&wish.name) {
+        // Its data is disposable, and a branch cannot consent to anything.
+        Some(preview) => previews::backup::first_data(request.view, preview, &content, &mut effects),
+        None => {
+            data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
+            revisions::backup_unless(request.view, deployment.consent.no_backup)
+        }
+    };
     selection::recreate(deployment, &mut content)?;
     let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));
     let left_out = Vec::from_iter(left_out.map(|(name, entry)| (name.clone(), entry.clone())));
@@ -92,13 +116,14 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         content,
         source: &wish.source,
         takes_back_writers: deployment.takes_back_writers,
-        data_step: revisions::backup_unless(request.view, deployment.consent.no_backup),
+        data_step,
     };
     let mut last = revisions::propose(request, &present, &present.base(), draft)?;
     last.admitted
         .batch
         .changes
         .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !is_released(name))));
+    last.admitted.batch.changes.extend(beside);
     steps.push(last);
     let admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
     Ok(Admitted { batch: admitted.batch.needing_on_workers(on_workers), ..admitted })

@@ -50,6 +50,9 @@ pub fn stack_basis(view: &View, stack: &str) -> String {
 
 /// Checks the caller's role alone, before the daemon does expensive work for a request.
 pub fn may_change_stack(view: &View, caller: &Caller, stack: &str) -> std::result::Result<(), Denied> {
+    if view.role_has_stack(&caller.role, stack) {
+        return Ok(());
+    }
     Operator::of(caller, view)?.map_or(Ok(()), |operator| operator.has_stack(stack).map_err(Denied::Forbidden))
 }
 
@@ -81,8 +84,19 @@ impl<'a> Present<'a> {
         if !basis.is_empty() && basis != stack_basis(view, name) {
             return Err(conflict(format!("the stack {name} has changed since this plan was made; make a new plan")));
         }
+        Ok(Self::of(view, name))
+    }
+
+    pub(super) fn of(view: &'a View, name: &'a str) -> Self {
         let live = view.services_of(name).map(|service| (service.spec.name.as_str(), &**service)).collect();
-        Ok(Self { view, name, stored, live, coming: view.coming_revision(name), good: view.last_good(name) })
+        Self {
+            view,
+            name,
+            stored: view.get(name),
+            live,
+            coming: view.coming_revision(name),
+            good: view.last_good(name),
+        }
     }
 
     pub(super) fn live_spec(&self, name: &str) -> Option<&'a ServiceSpec> {

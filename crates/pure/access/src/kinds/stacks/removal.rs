@@ -3,7 +3,10 @@
 use skep_model::resource::Resource;
 use skep_model::stack::Stack;
 use skep_model::stack::git::GitSource;
+use skep_model::stack::previews::{Preview, PreviewRules};
+use skep_model::stack::variables::KeptVariables;
 use skep_model::{Labels, STACK_LABEL};
+use skep_store::{Change, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -12,6 +15,23 @@ use crate::request::Request;
 pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let view = request.view;
     request.authorize(|operator| operator.has_stack(name))?;
+    let mut changes = changes(view, name);
+    if changes.is_empty() {
+        return Err(Denied::no_stack(name));
+    }
+    // Otherwise the next look at the branches would bring the preview back.
+    if let Some(rules) = view.as_preview(name).and_then(|preview| view.get::<PreviewRules>(preview.production))
+        && let Some(source) = view.get::<GitSource>(name)
+    {
+        let mut left_out = rules.status.clone();
+        // Before the first build has ended, the commit is empty.
+        left_out.dismissed.insert(source.spec.wish.address.branch.clone(), source.status.commit.clone());
+        changes.push(view.put(rules.with_status(left_out)));
+    }
+    Ok(request.admit_as("stack.remove", name, changes))
+}
+
+pub(super) fn changes(view: &View, name: &str) -> Vec<Change> {
     let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let stored = view.get::<Stack>(name);
     let exists = stored.is_some()
@@ -20,15 +40,21 @@ pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
         || view.secrets().any(|secret| is_own(&secret.labels))
         || view.configs().any(|config| is_own(&config.labels));
     let mut changes = Vec::from_iter(view.delete::<GitSource>(name));
-    if exists {
+    // Nobody would notice the end of their branches.
+    for preview in view.previews_of(name).filter(|preview| !preview.spec.branch.is_empty()) {
+        changes.extend(self::changes(view, preview.name));
+    }
+    if let Some(preview) = view.get::<Preview>(name) {
+        changes.push(view.put(Resource::new(name, Preview { is_removed: true, ..preview.spec.clone() })));
+        changes.extend(view.delete::<KeptVariables>(name));
+    } else if exists {
         changes.extend(super::revisions::keep_variables(view, name, view.stack_variables(name)));
+    }
+    if exists {
         let wanted = stored.as_ref().map_or(0, |stored| stored.spec.wanted);
         let status = stored.map(|stored| stored.status.clone()).unwrap_or_default();
         let stack = Stack { wanted, is_edited: false, is_removed: true };
         changes.push(view.put(Resource::with_status(name, stack, status)));
     }
-    if changes.is_empty() {
-        return Err(Denied::no_stack(name));
-    }
-    Ok(request.admit_as("stack.remove", name, changes))
+    changes
 }

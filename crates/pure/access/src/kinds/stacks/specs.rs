@@ -7,6 +7,7 @@ use skep_model::task::Mount;
 use skep_model::volume_owner::CONFINED_LABEL;
 
 use super::present::{Present, replicas};
+use super::previews::services::{check_boundary, mark_volumes};
 use crate::denied::Result;
 use crate::kinds::{rollback_choice, services};
 use crate::request::Request;
@@ -29,10 +30,18 @@ pub(super) fn admit(
     }
     services::name_host_networks(request, spec)?;
     services::resolve(request.view, spec)?;
+    let preview = request.view.as_preview(present.name);
+    if let Some(preview) = preview {
+        mark_volumes(request.view, present.name, spec);
+        check_boundary(request.view, preview, spec)?;
+    }
     if let Some(live) = live {
         keep_running(spec, live);
     }
     request.authorize(|operator| {
+        if preview.is_some() {
+            return Ok(());
+        }
         operator.confine_volumes(spec, live);
         operator.may_run(spec, live)?;
         if live.is_some() { Ok(()) } else { operator.may_name(&spec.name) }

@@ -151,6 +151,11 @@ impl<'a> Uploads<'a> {
             ("ipam", has_same_addresses && *ipam_options == live.ipam_options),
         ];
         if let Some((key, _)) = settings.iter().find(|(_, is_same)| !is_same) {
+            if self.present.view.as_preview(self.present.name).is_some() {
+                return Err(conflict(format!(
+                    "the network {name} exists with another `{key}`: remove the preview first"
+                )));
+            }
             return Err(conflict(format!(
                 "the network {name} exists with another `{key}`, and a network cannot change: give it a new `name`, \
                  or run `skep stack rm {}` first, which keeps the volumes, but removes the services and their secrets",

@@ -115,7 +115,9 @@ fn yields_to(run: &Run, needed: &BTreeSet<String>, other: &Run) -> bool {
 fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run]) {
     let parts = || runs.iter().flat_map(|run| &run.status.parts);
     let mut is_saving_state = parts().any(|(_, part)| matches!(part.job, Job::SaveState { .. }));
-    let names = parts().flat_map(|(name, part)| [name.as_str(), part.job.repository(name)]);
+    let view = scene.view;
+    let names =
+        parts().flat_map(|(name, part)| [name.as_str(), restore::lock_of(view, name, part.job.repository(name))]);
     let mut taken: BTreeSet<String> = names.map(str::to_owned).collect();
     for run in runs.iter_mut().filter(|run| run.status.stage == Stage::Waiting) {
         let needed = needed_by(scene, &run.spec.work);
@@ -145,9 +147,11 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
 fn needed_by(scene: &Scene<'_>, work: &Work) -> BTreeSet<String> {
     match work {
         Work::Backup(names) => save::with_companions(scene, names),
-        Work::Restore { volumes, .. } => {
-            volumes.iter().flat_map(|(name, source)| [name, &source.from]).cloned().collect()
-        }
+        Work::Restore { volumes, .. } => volumes
+            .iter()
+            .flat_map(|(name, source)| [name, restore::lock_of(scene.view, name, &source.from)])
+            .map(str::to_owned)
+            .collect(),
         Work::Upkeep(_) | Work::RestorePath { .. } | Work::RestoreImages(_) => {
             work.volumes().into_iter().map(str::to_owned).collect()
         }

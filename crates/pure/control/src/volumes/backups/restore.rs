@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::backup::{Job, JobResult, Part, Restoration, Snapshot, Trial};
+use skep_model::service::Service;
+use skep_model::stack::previews::Preview;
+use skep_model::stack::{DataStep, Revision};
 use skep_model::volume::claims::split_volume_name;
-use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::volume::mounts::{FOLDER_LABEL, of_slot};
 use skep_model::volume::{Marker, Origin, Volume, VolumeStatus};
-use skep_model::{NodeId, STACK_LABEL, VolumeId};
+use skep_model::{NodeId, STACK_LABEL, ServiceId, VolumeId};
 use skep_store::View;
 
 use super::run::{HOST_AWAITED, Run, Scene};
@@ -61,6 +64,32 @@ pub(super) fn begin(
     Ok(())
 }
 
+/// The revision of a preview that waits for a copy in this volume.
+fn preview_awaiting<'a>(view: &'a View, name: &str) -> Option<&'a Revision> {
+    let mut coming = view.all::<Preview>().filter_map(|preview| view.coming_revision(preview.name));
+    coming.find(|revision| matches!(&revision.data_step, DataStep::Restore(volumes) if volumes.contains_key(name)))
+}
+
+/// The name that a job on this volume reserves for its repository. The copies for previews only wait for one another,
+/// so they never hold up a backup or a restore of production.
+pub(super) fn lock_of<'a>(view: &View, name: &str, repository: &'a str) -> &'a str {
+    if name != repository && preview_awaiting(view, name).is_some() { "/previews" } else { repository }
+}
+
+/// Returns the nodes that can run the preview's users of a volume. The one with production's data comes last.
+fn nodes_for_preview(scene: &Scene<'_>, name: &str, from: &str) -> Vec<NodeId> {
+    let Some(revision) = preview_awaiting(scene.view, name) else { return Vec::new() };
+    // They do not exist yet.
+    let specs = revision.content.services.values().map(|entry| &entry.spec);
+    let mut users = Vec::from_iter(specs.map(|spec| Service::new(ServiceId::from_bits(0), spec.clone())));
+    users.retain(|service| of_slot(service, 1).iter().any(|mount| mount.name == name));
+    let mut nodes =
+        Destinations::new(scene.view).ranked(&Vec::from_iter(users.iter().map(|service| (service, Some(1)))));
+    let original = scene.records.get(from).and_then(|volume| volume.status.home.node());
+    nodes.sort_by_key(|node| Some(node) == original);
+    nodes
+}
+
 /// Whether another volume stands for the folder on this node. Fails if that one has the files of another host.
 fn shares_folder(
     scene: &Scene<'_>,
@@ -101,8 +130,12 @@ fn choose_nodes(
         let of_group = || [name].into_iter().chain(&*group.names);
         let companions = of_group().chain(&restoration.snapshot.details.companions);
         let of_group_member = companions.filter_map(|other| chosen.get(other)).next();
-        let mut homes =
+        let homes =
             of_group().chain([&restoration.from]).filter_map(|name| scene.records.get(name)?.status.home.node());
+        let mut for_preview = nodes_for_preview(scene, name, &restoration.from);
+        // A service may use several of the copies.
+        for_preview.sort_by_key(|node| !chosen.values().any(|other| other == node));
+        let mut homes = for_preview.iter().chain(homes);
         let node = match requested.or(of_group_member).or_else(|| homes.find(|home| can_restore(home))) {
             Some(node) => node.clone(),
             None => {

@@ -50,7 +50,10 @@ pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
 fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
     let (view, now) = (scene.view, scene.plan.now());
     let is_in_use = scene.histories.get(SWARM_STATE).is_some_and(|history| history.last_good.is_some());
-    for stack in view.all::<Stack>().filter(|_| is_in_use && view.has_full_backups()) {
+    for stack in view
+        .all::<Stack>()
+        .filter(|stack| is_in_use && view.has_full_backups() && view.as_preview(stack.name).is_none())
+    {
         let Some(ended) = stack.status.ended.get(&stack.spec.wanted).filter(|ended| ended.at <= now) else { continue };
         let is_behind = |name: &String| {
             let Some(history) = scene.histories.get(name) else { return false };

@@ -38,7 +38,7 @@ pub(in crate::kinds::stacks) fn check_files(
     let mut refusals = Vec::new();
     for wish in &deployment.wish.trees {
         let volume = &wish.tree.volume;
-        plan_import(request, wish, &mut plan)?;
+        plan_import(request, present.name, wish, &mut plan)?;
         refusals.extend(super::left_by_compose::refusal(request.view, present.name, wish, &deployment.consent));
         refusals.extend(check_added_data(request, present, content, wish, &deployment.consent)?);
         let has_consent = !deployment.consent.replace_files.is_empty();
@@ -187,7 +187,7 @@ fn shown(tree: &Tree, paths: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 }
 
 /// Data comes in once: when the swarm has no volume for its tree.
-fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> Result<()> {
+fn plan_import(request: &Request<'_>, stack: &str, wish: &TreeWish, plan: &mut DataPlan) -> Result<()> {
     let TreeWish { tree, importable, .. } = wish;
     let volume = &tree.volume;
     // Only the plan leads to an import, and the deploy itself finds the volume still unused.
@@ -203,6 +203,10 @@ fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> R
         return Ok(());
     }
     let data = shown(tree, importable);
+    if request.view.as_preview(stack).is_some() {
+        plan.notes.push(format!("The data in {data} is not sent to a preview."));
+        return Ok(());
+    }
     if !request.facts.is_plan {
         return Err(Denied::BadRequest(format!(
             "the data in {data} is not in the volume {volume} yet: run `skep deploy` again, which imports it"

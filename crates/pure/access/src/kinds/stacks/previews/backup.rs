@@ -1,0 +1,90 @@
+//! Gives a new preview a copy of production's last backup.
+
+use std::collections::BTreeMap;
+
+use skep_model::backup::{Restoration, TargetSlot};
+use skep_model::lifecycle::Hook;
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::stack::plan::DataPlan;
+use skep_model::stack::wish::StackWish;
+use skep_model::stack::{Content, DataStep};
+use skep_model::volume::mounts::HomedMount;
+use skep_model::volume::{Volume, database};
+use skep_store::{PreviewName, View};
+
+use super::services::namesake;
+use crate::kinds::restores::{in_place, isolated};
+use crate::volume_use::written_mounts;
+
+/// Sets the password of PostgreSQL's user as the official image does for a new database.
+const SET_PASSWORD: &str = r#"PATH=$PATH:$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
+export NEW=${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}
+[ -n "$NEW" ] && command -v psql || exit 0
+for _ in $(seq 120); do pg_isready -q -h localhost && break; sleep 1; done
+psql -w -U "${POSTGRES_USER:-postgres}" postgres <<'END' || true
+\set new `printf %s "$NEW"`
+ALTER ROLE CURRENT_USER PASSWORD :'new';
+END"#;
+
+fn is_postgres(spec: &ServiceSpec) -> bool {
+    let container = &spec.task.container;
+    let has_its_folder =
+        container.mounts.iter().any(|mount| !mount.read_only && mount.target.starts_with("/var/lib/postgresql"));
+    !spec.mode.is_job() && (has_its_folder || (database::is_server(container) && container.image.contains("postg")))
+}
+
+/// The copy has production's password, which the preview must not need.
+pub(in crate::kinds::stacks) fn add_password_hooks(wish: &mut StackWish) {
+    for service in wish.services.values_mut().filter(|service| is_postgres(&service.spec)) {
+        let command = ["sh", "-c", SET_PASSWORD].map(str::to_owned).into();
+        service.spec.pod_mut().main.post_start.insert(0, Hook { command, ..Hook::default() });
+    }
+}
+
+/// Each volume that has no data yet gets the backup of the one that production mounts at the same place.
+pub(in crate::kinds::stacks) fn first_data(
+    view: &View,
+    preview: PreviewName<'_>,
+    content: &Content,
+    plan: &mut DataPlan,
+) -> DataStep {
+    let mut volumes = BTreeMap::new();
+    let mut sentences = BTreeMap::new();
+    for spec in content.services.values().map(|entry| &entry.spec).filter(|_| preview.rules.copies_backup) {
+        let Some(original) = namesake(view, preview, spec) else { continue };
+        let mut sources = written_mounts(view, original);
+        for mount in written_mounts(view, &Service::new(original.id.clone(), spec.clone())) {
+            let Some(position) = sources.iter().position(|source| source.target == mount.target) else { continue };
+            let (source, name) = (sources.remove(position).name, mount.name.clone());
+            let has_data = view.get::<Volume>(&name).is_some_and(|volume| volume.status.home.node().is_some());
+            if has_data || (volumes.contains_key(&name) && spec.mode.is_job()) {
+                continue;
+            }
+            let sentence = match restoration(view, &source, spec, mount) {
+                Ok(restoration) => {
+                    let moment = restoration.snapshot.moment.whole_seconds();
+                    volumes.insert(name.clone(), restoration);
+                    let keeps_password = database::is_server(&spec.task.container) && !is_postgres(spec);
+                    let passwords = if keeps_password { " Its users have production's passwords." } else { "" };
+                    format!("{name} begins with a copy of the backup of {source} from {moment}.{passwords}")
+                }
+                Err(reason) => format!("{name} gets no copy of {source}: {reason}."),
+            };
+            sentences.insert(name, sentence);
+        }
+    }
+
+    plan.changes.extend(sentences.into_values());
+    if volumes.is_empty() { DataStep::Skip } else { DataStep::Restore(volumes) }
+}
+
+fn restoration(view: &View, source: &str, spec: &ServiceSpec, mount: HomedMount) -> Result<Restoration, String> {
+    let last = view.backup_history(TargetSlot::First, source).and_then(|history| history.last_good.as_ref());
+    let mut restoration = in_place(view, source, last.ok_or("it has no backup")?, "", None)?;
+    restoration.folder = None;
+    restoration.snapshot.details.labels = mount.labels;
+    if let Some(loader) = &mut restoration.loader {
+        loader.task = isolated(&spec.task, &loader.load.mount_point);
+    }
+    Ok(restoration)
+}

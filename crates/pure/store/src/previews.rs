@@ -1,0 +1,69 @@
+//! Finds the previews of stacks.
+
+use skep_model::STACK_LABEL;
+use skep_model::access::Role;
+use skep_model::resource::Stored;
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::stack::previews::{ALL, Preview, PreviewIdentity, PreviewRules, split, stack_name};
+
+use crate::view::View;
+
+/// The meaning of a stack's name as that of a preview. The preview need not exist.
+#[derive(Clone, Copy)]
+pub struct PreviewName<'a> {
+    pub stack: &'a str,
+    pub production: &'a str,
+    pub name: &'a str,
+    pub rules: &'a PreviewRules,
+}
+
+impl PreviewName<'_> {
+    pub fn host(&self) -> String {
+        format!("{}.{}", self.name, self.rules.domain)
+    }
+
+    pub fn identity(&self) -> PreviewIdentity {
+        PreviewIdentity { name: self.name.to_owned(), host: self.host(), seed: self.rules.seed.clone() }
+    }
+}
+
+impl View {
+    pub fn as_preview<'a>(&'a self, stack: &'a str) -> Option<PreviewName<'a>> {
+        let (production, name) = split(stack)?;
+        Some(PreviewName { stack, production, name, rules: self.get::<PreviewRules>(production)?.spec })
+    }
+
+    pub fn preview_with<'a>(&'a self, spec: &'a ServiceSpec) -> Option<PreviewName<'a>> {
+        self.as_preview(spec.labels.get(STACK_LABEL)?)
+    }
+
+    /// Returns the stack itself unless it is a preview.
+    pub fn production_of<'a>(&'a self, stack: &'a str) -> &'a str {
+        self.as_preview(stack).map_or(stack, |preview| preview.production)
+    }
+
+    pub fn previews_of<'a>(&'a self, production: &'a str) -> impl Iterator<Item = Stored<'a, Preview>> {
+        self.all::<Preview>().filter(move |preview| split(preview.name).is_some_and(|(of, _)| of == production))
+    }
+
+    /// Whether the service is stopped or starting because its preview was idle.
+    pub fn is_sleeper(&self, service: &Service) -> bool {
+        let preview = || self.get::<Preview>(service.spec.labels.get(STACK_LABEL)?);
+        self.service_stop(&service.id).is_some()
+            && preview().is_some_and(|preview| preview.status.contains(&service.id))
+    }
+
+    /// The operators of `shop` and of `shop--all` also have the previews of `shop`.
+    pub fn role_has_stack(&self, role: &Role, stack: &str) -> bool {
+        let production = self.as_preview(stack).map(|preview| preview.production);
+        role.may_change(stack)
+            || production.is_some_and(|of| role.may_change(of) || role.may_change(&stack_name(of, ALL)))
+    }
+
+    /// Adds the present previews that a role has to its stacks.
+    pub fn role_with_previews(&self, role: &Role) -> Role {
+        let Role::Operator(stacks) = role else { return role.clone() };
+        let previews = self.all::<Preview>().map(|preview| preview.name).filter(|name| self.role_has_stack(role, name));
+        Role::Operator(previews.map(str::to_owned).chain(stacks.iter().cloned()).collect())
+    }
+}
