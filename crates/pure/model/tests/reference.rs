@@ -10,6 +10,7 @@ const NOT_LABELS: &[&str] = &[
     "skep.deb",
     "skep.rpm",
     "skep.tar.gz",
+    "skep.domains",
     "skep.downloads",
     "skep.cache.v1",
     "skep.cluster.v1",

@@ -18,8 +18,9 @@ pub(super) fn of(path: &str) -> Comments {
     let (before, after) = source.split_once(&format!("pub struct {name} {{")).expect(path);
     let head = before.rsplit("\n\n").next().unwrap_or(before);
     let body = if after.starts_with('}') { "" } else { after.split("\n}").next().unwrap_or(after) };
+    let is_sent = |before_field: &&str| !before_field.ends_with("#[serde(skip)]");
     // The comments of a field end where its `pub` begins.
-    let mut of_fields = Vec::from_iter(body.split("\n    pub ").map(text));
+    let mut of_fields = Vec::from_iter(body.split("\n    pub ").filter(is_sent).map(text));
     of_fields.pop();
     Comments { of_type: text(head), of_fields }
 }
