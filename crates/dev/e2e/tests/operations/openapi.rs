@@ -51,7 +51,7 @@ fn answers_match_the_openapi_description() {
     let compose = "services: {app: {image: busybox, init: true, command: sleep $DAYS}}";
     shell.sh(&format!("mkdir data; echo '{compose}' >data/compose.yaml")).ok();
     shell.sh("cd data; DAYS=1d skep deploy --monitor 0s && DAYS=2d skep deploy --monitor 0s").ok();
-    shell.sh("skep settings set kubernetes.enabled=true").ok();
+    shell.sh("skep settings set kubernetes.enabled=true; skep preview enable -p data --domain try.test").ok();
     let token = shell.sh("skep token create all --role admin").ok();
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
@@ -73,7 +73,8 @@ fn answers_match_the_openapi_description() {
         let responses = &description["paths"][path][method]["responses"];
         let content = &responses.get("201").unwrap_or(&responses["200"])["content"];
         let id = if path.starts_with("/skep/backup-runs") { run.as_str() } else { "stuck" };
-        let url = path.replace("{id}", id).replace("{name}", "data").replace("{node}", "node1") + "?service=x&q=app";
+        let url = path.replace("{id}", id).replace("{name}", "data").replace("{node}", "node1")
+            + "?service=x&q=app&domain=localhost";
         let (schema, text) = if let Some(schema) = content["application/json"].get("schema") {
             (schema, ask(&options, &url))
         } else if let Some(schema) = content["application/x-ndjson"].get("x-itemSchema") {

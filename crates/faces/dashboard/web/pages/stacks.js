@@ -94,7 +94,8 @@ const creation = (view) => [
 
 /** @param {string} name */
 function removal(name) {
-  const text = "Removes its services, networks, secrets, configs, history and branch previews. Volumes stay, with their data.";
+  const text =
+    "Removes its services, networks, secrets, configs, history and branch previews. Volumes stay, with their data.";
   return action("Remove", name, swarm.Stacks.get(name)?.PreviewOf ? REMOVES_PREVIEW : text, async () => {
     await remove(url`/skep/stacks/${name}`);
     location.assign("#/stacks");
