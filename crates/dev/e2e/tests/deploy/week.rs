@@ -32,7 +32,7 @@ services:
     labels: {skep.http: 'http://club.test'}
 volumes: {data: }"#;
 
-/// As in the official image, only the socket needs no password.
+/// The entry point of the database. Only its socket needs no password, as in the official image.
 const POSTGRES: &str = r#"#!/bin/sh -e
 cd /usr/lib/postgresql/*/bin
 [ -d $PGDATA ] || {

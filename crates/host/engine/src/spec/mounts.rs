@@ -125,7 +125,7 @@ fn defaults(input: &SpecInput<'_>) -> Vec<SpecMount> {
     match &input.ipc {
         Namespace::Host => mounts.push(SpecMount::bind("/dev/shm", "/dev/shm", "rprivate", false)),
         Namespace::Private if host.ipc_mode == "none" => {}
-        // One that containers share is among the input's mounts, and replaces this.
+        // A shared /dev/shm is among the input's mounts, and replaces this.
         Namespace::Private | Namespace::Path(_) => {
             let size = format!("size={}", shm_bytes(host.shm_size));
             mounts.push(SpecMount::new("/dev/shm", "tmpfs", "shm", &["nosuid", "noexec", "nodev", "mode=1777", &size]));
