@@ -18,6 +18,8 @@ use crate::{LabError, Result, cgroup, disk, file, router, uplink, wire, within};
 
 /// Time limit for a daemon to answer on its socket.
 const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
+/// The same for a daemon whose process is still starting, as on a slow machine.
+const STARTING_DEADLINE: Duration = Duration::from_secs(120);
 /// Time limit for a daemon to end after SIGTERM.
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
 /// Longer than a join waits for busy managers.
@@ -293,18 +295,20 @@ impl Lab {
 
     fn await_daemon(&self, host: &HostFile) -> Result<()> {
         let paths = self.paths(host);
-        let deadline = Instant::now() + DAEMON_DEADLINE;
+        let began = Instant::now();
         let mut client = client(&paths.socket)?;
         loop {
             if client.call("GET", "/_ping", None).is_ok() {
                 return Ok(());
             }
-            if Instant::now() > deadline {
+            let is_starting = || self.init_pid(host).and_then(|init| self.daemon_pid(host, init)).is_some();
+            let waited = began.elapsed();
+            if waited > STARTING_DEADLINE || (waited > DAEMON_DEADLINE && !is_starting()) {
                 let log = std::fs::read_to_string(&paths.log).unwrap_or_default();
                 let lines: Vec<&str> = log.lines().collect();
                 return Err(LabError::NoDaemon {
                     node: host.name.clone(),
-                    seconds: DAEMON_DEADLINE.as_secs(),
+                    seconds: waited.as_secs(),
                     log: paths.log,
                     tail: lines[lines.len().saturating_sub(15)..].join("\n"),
                 });
