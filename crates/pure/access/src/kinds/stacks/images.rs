@@ -188,6 +188,8 @@ impl<'a> Pins<'a> {
                 .filter(|name| !name.is_empty()),
         );
         let is_mixed = of_nodes.len() > 1;
+        // As with `--no-build`.
+        let keeps_last_build = last.is_some() && pinned.domain == crate::images::DOMAIN;
         let mut images = BTreeMap::new();
         match &wish.built {
             Some(Built::Image(ids)) if last.is_none() || is_mixed => {
@@ -198,6 +200,7 @@ impl<'a> Pins<'a> {
                 }
             }
             Some(_) => {}
+            None if keeps_last_build => {}
             None if is_mixed => {
                 let query = ImageQuery { image: pinned, is_on_nodes: wish.pull == Pull::Never };
                 // A pinned image needs no registry. Without an answer the last platforms stay.
@@ -218,7 +221,7 @@ impl<'a> Pins<'a> {
                 last.container.builds().map(|(architecture, image)| (architecture.to_owned(), image.to_owned())),
             );
         }
-        if wish.built.is_some() && images.len() > 1 {
+        if (wish.built.is_some() || keeps_last_build) && images.len() > 1 {
             task.container.extras.get_or_insert_default().builds = images;
         }
         let has_one = task.placement.as_ref().is_some_and(|placement| placement.platforms.len() == 1);
