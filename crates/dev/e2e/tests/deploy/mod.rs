@@ -17,4 +17,4 @@ mod templates;
 mod variables;
 mod verbs;
 mod verbs_with_compose;
-mod week;
+pub(crate) mod week;

@@ -1,6 +1,7 @@
-//! A week with Debian's Django and PostgreSQL, in which each chore is one command.
+//! A week with Debian's Django and PostgreSQL, in which each chore is one command. `browser` has it as forms.
 
 use skep_e2e::database::image;
+use skep_e2e::shell::Shell;
 use skep_e2e::{busybox_folder, copy_program};
 
 use super::project::{DEPLOY, Project, has, swarm};
@@ -87,10 +88,9 @@ fn django_archive(project: &Project<'_>) -> Vec<u8> {
     std::fs::read(project.path("../django.tar")).expect("the archive")
 }
 
-#[test]
-fn every_chore_of_a_week_with_django_is_one_command() {
-    let Some(shell) = swarm(1, 1) else { return };
-    let club = Project::new(&shell, "club", COMPOSE);
+/// Writes the project, and gives the manager its images.
+pub(crate) fn club(shell: &Shell) -> Project<'_> {
+    let club = Project::new(shell, "club", COMPOSE);
     let variables = "PASSWORD=of-production\nTITLE=Club";
     for (file, text) in
         [("postgres", POSTGRES), ("app/site_settings.py", SETTINGS), ("app/site_urls.py", URLS), (".env", variables)]
@@ -102,6 +102,13 @@ fn every_chore_of_a_week_with_django_is_one_command() {
     {
         shell.lab.docker_with_input(1, &["import", "-", name], &archive).ok();
     }
+    club
+}
+
+#[test]
+fn every_chore_of_a_week_with_django_is_one_command() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let club = club(&shell);
     let chore = |command: &str, page: &str| {
         club.exits(0, command);
         shell.soon("get club.test", page);

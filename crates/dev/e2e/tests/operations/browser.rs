@@ -5,9 +5,13 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::ACCOUNT;
 
+fn run(file: &str) {
+    run_after(file, |_| ());
+}
+
 /// Chromium drops its connections when any interface changes, as those of other labs do. So it runs in the network of a
 /// fourth host, which is not in the swarm.
-fn run(file: &str) {
+fn run_after(file: &str, prepare: fn(&Shell)) {
     let Some(shell) = Shell::of(Lab::hosts(4)) else { return };
     shell.lab.give_busybox();
     shell.sh("docker swarm init --advertise-addr $NODE1").ok();
@@ -16,6 +20,7 @@ fn run(file: &str) {
     }
     shell.sh(ACCOUNT).ok();
     shell.soon("get -k https://$NODE1", "<title>skep");
+    prepare(&shell);
     let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../../faces/dashboard/browser");
     let node =
         format!("exec nsenter --net=/run/netns/skep-$LAB-node4 node --test-reporter spec '{tests}/{file}.test.js'");
@@ -60,4 +65,11 @@ fn the_dashboard_shows_pods_and_kubernetes_workloads() {
 #[test]
 fn the_dashboard_does_the_chores() {
     run("chores");
+}
+
+#[test]
+fn every_chore_of_a_week_with_django_is_one_form() {
+    run_after("week", |shell| {
+        crate::deploy::week::club(shell);
+    });
 }

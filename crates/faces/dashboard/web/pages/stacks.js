@@ -112,7 +112,7 @@ function Stack({ stack, view }) {
     ? reviewButton("Roll back", () => reviewRollback(Name, data.RollbackTo), Name)
     : null;
   const views = {
-    Overview: [Git && followedBranch(Name, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
+    Overview: [Git && followedBranch(stack, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
     Services: html`<${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />`,
     Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
     Traffic: trafficTable(routeTraffic((service) => service.Stack === Name)),

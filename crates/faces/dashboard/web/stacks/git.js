@@ -1,7 +1,7 @@
 // Deploying from a git repository, and the branch that a stack follows.
 import { mayChange, post, remove } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
-import { button, failure } from "../parts/basics.js";
+import { button, failure, link } from "../parts/basics.js";
 import { action, attempt, Form, field } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { words } from "./draft.js";
@@ -56,8 +56,11 @@ export function GitForm({ stack }) {
     </div>`;
 }
 
-/** @type {(stack: string, git: GitRow) => Content} */
-export function followedBranch(stack, { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem }) {
+/** @type {(stack: StackRow, git: GitRow) => Content} */
+export function followedBranch(
+  { Name: stack, Health },
+  { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem },
+) {
   const path = url`/skep/stacks/${stack}/git`;
   const look = () => attempt(() => post(`${path}/check`).then(() => "The swarm looks at the branch now."));
   const actions = mayChange(stack) && [
@@ -70,5 +73,6 @@ export function followedBranch(stack, { URL, Branch, Path, IntervalSeconds, Auth
       ${icon("GitBranch")}<p>Follows <b>${URL}</b></p><small>${details.filter(Boolean).join(" · ")}</small>
       <span class="row end">${actions}</span>
     </div>
-    ${failure(problem)}`;
+    ${!Health.Summary.includes(problem) && failure(problem)}
+    ${problem && html`<p>${link(url`#/stacks/${stack}/timeline`, "Output of its builds")}</p>`}`;
 }
