@@ -99,6 +99,9 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
     let host = hostname(view, &part.node);
     let row = JobRow { node: host.clone(), ..row };
     let (activity, outlook) = match run.spec.work {
+        Work::Backup(_) if matches!(part.job, Job::SaveState { .. }) => {
+            ("saving, with any new images that no registry has", "finishing")
+        }
         Work::Backup(_) => ("saving", "finishing"),
         Work::Restore { .. } if matches!(part.job, Job::Restore { load: Some(_), .. }) => {
             ("fetching and loading the dump", "loaded")

@@ -186,7 +186,8 @@ fn fetch(plan: &mut Plan, view: &View, wanted: &Revision, since: Timestamp) -> O
                 return Some(Next::Wait);
             }
             let time = skep_model::time::in_words(patience);
-            Some(fail(String::new(), format!("the nodes did not fetch the images within {time}")))
+            let advice = "the label skep.update-deadline allows more";
+            Some(fail(String::new(), format!("the nodes did not fetch the images within {time}; {advice}")))
         }
     }
 }
