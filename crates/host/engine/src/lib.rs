@@ -48,4 +48,5 @@ pub use event::{EngineEvent, EventBus, EventKind};
 pub use kernel::check as check_kernel;
 pub use rootfs::overlay::file_system;
 pub use rootfs::size_of as directory_size;
+pub use shipped::remove_private_files;
 pub use spec::support::Limit;

@@ -1,6 +1,7 @@
 //! Writes shipped files to disk: into a new place for a read-only mount, or into a volume that tasks write to.
 
 mod folder;
+mod private;
 mod record;
 mod seed;
 mod survey;
@@ -15,6 +16,7 @@ use std::path::Path;
 use skep_model::shipped::{Entry, FileRules, FileTree};
 
 pub(crate) use self::folder::Owner;
+pub use self::private::remove_private_files;
 pub(crate) use self::seed::seed;
 pub(crate) use self::survey::survey;
 

@@ -231,6 +231,8 @@ pub struct Deployment {
     pub recreates: bool,
     /// Replicas by the services' names in the file. They stay as after `docker service scale`.
     pub scale: BTreeMap<String, u64>,
+    /// Set if no revision is made: one service of the wish runs once.
+    pub run: Option<RunRequest>,
     pub consent: Consent,
 }
 
@@ -264,6 +266,7 @@ impl Deployment {
             no_deps: false,
             recreates: false,
             scale: BTreeMap::new(),
+            run: None,
             consent: Consent::default(),
         }
     }

@@ -66,9 +66,6 @@ pub(crate) fn add_to_services(
     };
     for (_, service) in root.map_mut("services") {
         if let Some(files) = service.remove("env_file") {
-            if let Some(unread) = &mut loader.reader.unread_files {
-                unread.extend(files.items().iter().map(|file| file.get("path").unwrap_or(file).printed()));
-            }
             loader.add(service, "environment", stand_ins.as_ref().unwrap_or(&files))?;
         }
         if let Some(files) = service.get("label_file").cloned() {
@@ -76,6 +73,17 @@ pub(crate) fn add_to_services(
         }
     }
     Ok(loader.lacks_file)
+}
+
+/// Returns the paths of the services' env files and of the secrets.
+pub(crate) fn private_files(root: &Node) -> BTreeSet<String> {
+    let env_files = root.map("services").flat_map(|(_, service)| service.list("env_file"));
+    let secrets = root.map("secrets").filter_map(|(_, secret)| secret.get("file"));
+    env_files
+        .map(|file| file.get("path").unwrap_or(file))
+        .chain(secrets)
+        .map(|file| path::clean(&file.printed()))
+        .collect()
 }
 
 struct Loader<'a, 'r> {

@@ -69,8 +69,9 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
     }
     normalize::normalize(reader, &variables, &name, &mut root)?;
 
+    let private_files = Vec::from_iter(env_files::private_files(&root));
     let profiles = discover::profiles(options, &variables);
-    let disabled_services = select::by_profiles(&mut root, &profiles);
+    let disabled_services = select::by_profiles(&mut root, &profiles, options.named_service.as_deref());
     consistency::check(&root, &disabled_services)?;
     let lacks_env_file = env_files::add_to_services(reader, &variables, options, &found.directory, &mut root)?;
     select::drop_unused_resources(&mut root);
@@ -86,6 +87,7 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
         disabled_services,
         files,
         lacks_env_file,
+        private_files,
         unread_files,
         warnings,
     })

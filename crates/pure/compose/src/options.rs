@@ -12,6 +12,8 @@ pub struct Options {
     pub name: Option<String>,
     /// `--profile`, of which `*` enables all. Without any: `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
+    /// The service of `run`. It is enabled whatever its profiles, with those that it depends on.
+    pub named_service: Option<String>,
     /// `--env-file`. Without any: `COMPOSE_ENV_FILES`, else `.env` in the project's folder.
     pub env_files: Vec<String>,
     /// `--project-directory`. Without it: the folder of the first file.

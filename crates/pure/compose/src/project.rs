@@ -29,7 +29,9 @@ pub struct Project {
     pub files: Vec<SourceFile>,
     /// A service needs `.env`, and [`crate::Options::overrides`] stand in for it.
     pub lacks_env_file: bool,
-    /// Absolute paths of the files that [`crate::Options::replaces_env_files`] has left unread.
+    /// Absolute paths of the services' env files and of the secrets, in all profiles.
+    pub private_files: Vec<String>,
+    /// Absolute paths of other files that [`crate::Options::replaces_env_files`] has left unread.
     pub unread_files: Vec<String>,
     pub warnings: Vec<Problem>,
 }

@@ -4,18 +4,21 @@ use std::collections::BTreeSet;
 
 use crate::tree::Node;
 
-/// Removes the services that no profile enables, and returns their names.
-pub(crate) fn by_profiles(root: &mut Node, profiles: &[String]) -> Vec<String> {
+/// Removes the services that neither a profile nor the `named` one enables, and returns their names.
+pub(crate) fn by_profiles(root: &mut Node, profiles: &[String], named: Option<&str>) -> Vec<String> {
     let mut active: BTreeSet<&str> = profiles.iter().map(String::as_str).collect();
     // Compose splits an unset `COMPOSE_PROFILES` into one empty name, which enables `profiles: ["${UNSET}"]`.
     if active.is_empty() {
         active.insert("");
     }
+    let needed = with_dependencies(root, named);
     let mut disabled = Vec::new();
     if let Some(services) = root.get_mut("services").filter(|_| !active.contains("*")) {
         services.retain(&mut |name, service| {
             let own = service.list("profiles");
-            let is_enabled = own.is_empty() || own.iter().filter_map(Node::as_str).any(|own| active.contains(own));
+            let is_enabled = own.is_empty()
+                || needed.contains(name)
+                || own.iter().filter_map(Node::as_str).any(|own| active.contains(own));
             if !is_enabled {
                 disabled.push(name.to_owned());
             }
@@ -23,6 +26,19 @@ pub(crate) fn by_profiles(root: &mut Node, profiles: &[String]) -> Vec<String> {
         });
     }
     disabled
+}
+
+fn with_dependencies(root: &Node, named: Option<&str>) -> BTreeSet<String> {
+    let (mut needed, mut pending) = (BTreeSet::new(), Vec::from_iter(named));
+    while let Some(name) = pending.pop() {
+        if let Some(service) = root.get("services").and_then(|services| services.get(name))
+            && needed.insert(name.to_owned())
+        {
+            let required = service.map("depends_on").filter(|(_, dependency)| dependency.flag("required"));
+            pending.extend(required.map(|(other, _)| other));
+        }
+    }
+    needed
 }
 
 /// A service's use of a top-level resource.

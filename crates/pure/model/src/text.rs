@@ -37,8 +37,11 @@ pub fn nearest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Opt
 /// Returns the error for a name that is none of a stack's services, which have their names of the Compose file.
 pub fn no_such_service(stack: &str, typed: &str, names: &[&str]) -> String {
     let advice = nearest(typed, names.iter().copied()).map(|near| format!(". Did you mean {near}?"));
-    format!("the stack {stack} has no service {typed}: it has {}{}", names.join(", "), advice.unwrap_or_default())
+    format!("the stack {stack} {NO_SERVICE} {typed}: it has {}{}", names.join(", "), advice.unwrap_or_default())
 }
+
+/// The words by which a client knows [`no_such_service`].
+pub const NO_SERVICE: &str = "has no service";
 
 #[cfg(test)]
 mod tests {

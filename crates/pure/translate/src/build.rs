@@ -129,7 +129,7 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
         if !is_built(input, key, node, section)? {
             continue;
         }
-        let image = names::built_image(input.stack(), key);
+        let image = image_name(input, key);
         if image.parse::<Reference>().is_err() {
             return Err(input
                 .refuse_key(section, "the stack's name cannot be a part of an image's name: choose another with -p"));
@@ -168,6 +168,28 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
     services.iter().try_for_each(|service| images.check_mounts(input, service.node))?;
     images.builds = in_order(pending);
     Ok(images)
+}
+
+/// The builds for a run have their own tag, because `--no-build` releases `latest`.
+fn image_name(input: &Input<'_>, key: &str) -> String {
+    names::built_image(input.stack(), key, if input.bundle.named_service.is_some() { "run" } else { "latest" })
+}
+
+/// Keeps the names under `image` and `tags` off the builds, because production may use them.
+pub(crate) fn drop_tags(builds: &mut [Build]) {
+    let mut renamed = BTreeMap::<String, Context>::new();
+    for build in builds {
+        // A Dockerfile may begin with an earlier build of the project.
+        for (name, image) in &renamed {
+            build.additional_contexts.entry(name.clone()).or_insert_with(|| image.clone());
+        }
+        for tag in std::mem::take(&mut build.tags) {
+            renamed.insert(
+                tag.trim_end_matches(":latest").to_owned(),
+                Context::Remote(format!("docker-image://{}", build.image)),
+            );
+        }
+    }
 }
 
 fn is_image_id(id: &str) -> bool {
@@ -225,7 +247,7 @@ fn build(input: &Input<'_>, key: &str, service: &Node, section: &Node) -> Result
     let args = section.map("args").filter(|(_, value)| !value.is_null());
     Ok(Build {
         service: key.to_owned(),
-        image: names::built_image(input.stack(), key),
+        image: image_name(input, key),
         tags: given(service, "image").map(scalar).into_iter().chain(strings(section, "tags")).collect(),
         hidden_files: None,
         dockerfile: if dockerfile_inline.is_empty() { dockerfile(input, section, &context)? } else { String::new() },
@@ -252,7 +274,7 @@ fn build(input: &Input<'_>, key: &str, service: &Node, section: &Node) -> Result
 fn context(input: &Input<'_>, location: &Node) -> Result<Context> {
     let text = scalar(location);
     if let Some(key) = text.strip_prefix("service:") {
-        return Ok(Context::Remote(format!("docker-image://{}", names::built_image(input.stack(), key))));
+        return Ok(Context::Remote(format!("docker-image://{}", image_name(input, key))));
     }
     if text.starts_with("oci-layout://") {
         return Err(

@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
 use skep_model::stack::Source;
+use skep_model::stack::chores::RunRequest;
 use skep_model::stack::previews::PreviewIdentity;
 use skep_model::stack::variables::Variables;
 use skep_model::stack::wish::ArchiveWish;
@@ -22,6 +23,14 @@ pub const MAX_BUNDLE_JSON_BYTES: usize = 160 << 20;
 
 /// The folder of files that come from no disk.
 const DEFAULT_FOLDER: &str = "/skep-project";
+
+/// A one-off run of a service as a project's files describe it.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ProjectRun {
+    pub project: Bundle,
+    pub run: RunRequest,
+}
 
 /// A Compose project with its files, variables and options. Only `Files` is needed.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -41,6 +50,9 @@ pub struct Bundle {
     pub env_files: Vec<String>,
     /// Active profiles. When a revision is edited, null keeps its profiles.
     pub profiles: Option<Vec<String>>,
+    /// See [`Options::named_service`].
+    #[serde(skip)]
+    pub named_service: Option<String>,
     /// Path as with `--project-directory`, or empty.
     pub project_directory: String,
     /// Nothing is built: a service with `build` runs its `image`, or else the image of its last build.
@@ -149,6 +161,7 @@ impl Bundle {
             files: self.compose_files.clone(),
             name: given(&self.name),
             profiles: self.profiles.clone().unwrap_or_default(),
+            named_service: self.named_service.clone(),
             env_files: self.env_files.clone(),
             project_directory: given(&self.project_directory),
             overrides,

@@ -53,12 +53,12 @@ use skep_model::stack::previews::PreviewIdentity;
 use skep_model::stack::variables::Variables;
 
 pub use crate::build::{Build, Context};
-pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES};
+pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES, ProjectRun};
 use crate::previews::Screened;
 pub use crate::previews::{check_shell, shared_values};
 pub use crate::reader::Confinement;
 use crate::reader::Reader;
-pub use crate::source::{LocalVariable, hidden_files, local_variables, monitor_of};
+pub use crate::source::{LocalVariable, hidden_files, local_variables, monitor_of, private_files_in_volumes};
 pub use crate::stack::Translation;
 use crate::unpacked::Unpacked;
 pub use crate::upload::{ReadFirst, Upload, UploadPart};
@@ -87,6 +87,7 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         compose_files: options.files,
         env_files: options.env_files,
         profiles: Some(options.profiles),
+        named_service: options.named_service,
         project_directory: options.project_directory.unwrap_or_default(),
         no_build: request.no_build,
         imports: request.imports,

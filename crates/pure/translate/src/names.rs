@@ -40,8 +40,8 @@ pub(crate) fn of_part(volume: &str, part: &str) -> String {
 }
 
 /// The name of the image that a stack builds for a service.
-pub(crate) fn built_image(stack: &str, key: &str) -> String {
-    let name = |component: &str| format!("skep.internal/{stack}/{component}:latest");
+pub(crate) fn built_image(stack: &str, key: &str, tag: &str) -> String {
+    let name = |component: &str| format!("skep.internal/{stack}/{component}:{tag}");
     if name(key).parse::<skep_model::reference::Reference>().is_ok() {
         return name(key);
     }

@@ -11,7 +11,6 @@ use skep_model::stack::wish::StackWish;
 use skep_model::storage::data_folder;
 use skep_model::task::{Mount, MountKind};
 
-use crate::build::{Build, Context};
 use crate::bundle::Bundle;
 use crate::names;
 use crate::reader::Reader;
@@ -137,7 +136,6 @@ pub(crate) fn separate(project: &mut Project, reader: &Reader<'_>, bundle: &Bund
     for (key, secret) in root.map_mut("secrets") {
         let default = key.to_ascii_uppercase().replace(['-', '.'], "_");
         let variable = secret.text("environment").map_or(default, str::to_owned);
-        project.unread_files.extend(secret.text("file").map(str::to_owned));
         secret.retain(&mut |key, _| key == "content");
         secret.insert("name", secret.derive_text(&format!("{stack}_{key}")));
         if secret.get("content").is_none() {
@@ -156,28 +154,11 @@ pub(crate) fn separate(project: &mut Project, reader: &Reader<'_>, bundle: &Bund
             secret.insert("content", content);
         }
     }
+    project.unread_files.extend(project.private_files.iter().cloned());
     // A mounted folder may have them, too. Those of --env-file were read on purpose.
     project.unread_files.retain(|path| project.files.iter().all(|read| read.path != *path));
     project.unread_files.iter().for_each(|path| reader.hide(path));
     project.warnings.extend(notes.into_iter().map(Problem::new));
-}
-
-/// Keeps production's files out of the builds, and production's names off their images.
-pub(crate) fn separate_builds(project: &Project, builds: &mut [Build]) {
-    let mut renamed = BTreeMap::<String, Context>::new();
-    for build in builds {
-        // A Dockerfile may begin with an earlier build of the project.
-        for (name, image) in &renamed {
-            build.additional_contexts.entry(name.clone()).or_insert_with(|| image.clone());
-        }
-        for tag in std::mem::take(&mut build.tags) {
-            renamed.insert(
-                tag.trim_end_matches(":latest").to_owned(),
-                Context::Remote(format!("docker-image://{}", build.image)),
-            );
-        }
-        build.hidden_files = Some(project.unread_files.clone());
-    }
 }
 
 fn leave_out_services(root: &mut Node) {

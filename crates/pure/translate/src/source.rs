@@ -12,12 +12,15 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_compose::{Files, MemoryFiles, Node, Problem, Project, Role, limits, load_variables, path};
 use skep_model::secret::SecretBytes;
+use skep_model::seed::SINGLE_FILE;
+use skep_model::service::Service;
 use skep_model::shipped::{Archive, Entry, FileTree};
 use skep_model::stack::tree::{Tree, TreeWish};
 use skep_model::stack::wish::ArchiveWish;
 use skep_model::stack::{Origin, Revision, Source};
 use skep_model::task::ContainerSpec;
-use skep_model::{ConfigId, SecretId};
+use skep_model::volume::mounts;
+use skep_model::{ConfigId, SecretId, ServiceId};
 
 use crate::bundle::{Bundle, BundleFile};
 use crate::history::History;
@@ -34,6 +37,9 @@ struct Private {
     /// [`recipe`] of each service that has a built image.
     recipes: BTreeMap<String, String>,
     trees: Vec<Tree>,
+    /// The env files and secrets that only services of inactive profiles have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unused_private_files: Vec<String>,
     /// `--monitor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     monitor: Option<Duration>,
@@ -102,7 +108,12 @@ pub(crate) fn encode(
     let built = project.services().filter(|(key, _)| given.images.contains_key(*key));
     let recipes = built.filter_map(|(key, service)| Some((key.to_owned(), recipe(service.get("build")?)))).collect();
     let trees = trees.iter().map(|wish| wish.tree.clone()).collect();
-    let private = Private { bundle, kept, recipes, trees, monitor };
+    let is_used = |path: &str| {
+        bundle.files.contains_key(&bundle.key_of(path))
+            || kept.iter().any(|file| file.place == Place::Secret && file.path == path)
+    };
+    let unused_private_files = project.private_files.iter().filter(|path| !is_used(path)).cloned().collect();
+    let private = Private { bundle, kept, recipes, trees, unused_private_files, monitor };
     let private = serde_json::to_vec(&private).map_err(|error| Problem::new(error.to_string()))?;
     Ok(Source {
         files,
@@ -224,6 +235,30 @@ fn trees_of(revision: &Revision) -> Vec<Tree> {
         Some(Tree { volume: mount.source.clone(), path: file.path, relative, untracked, ..Tree::default() })
     };
     kept.into_iter().filter(|file| file.place == Place::Mount).filter_map(tree).collect()
+}
+
+/// Returns the paths at which these revisions have put env files and secrets into volumes, by volume.
+pub fn private_files_in_volumes(revisions: &[&Revision]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut by_volume = BTreeMap::<String, BTreeSet<String>>::new();
+    for revision in revisions {
+        let Private { bundle, kept, unused_private_files, .. } = decode(&revision.source).unwrap_or_default();
+        let secrets =
+            kept.into_iter().filter(|file| file.place == Place::Secret || path::file_name(&file.path) == ".env");
+        let env_files = bundle.files.keys().map(|key| bundle.path_of(key));
+        let files = Vec::from_iter(secrets.map(|file| file.path).chain(env_files).chain(unused_private_files));
+        let trees = trees_of(revision).into_iter().map(|tree| (tree.volume, tree.path));
+        let services =
+            revision.content.services.values().map(|entry| Service::new(ServiceId::from_bits(0), entry.spec.clone()));
+        let of_hosts = services
+            .flat_map(|service| mounts::of_slot(&service, 1))
+            .filter_map(|mount| Some((mount.name, mount.folder?)));
+        for (volume, root) in trees.chain(of_hosts) {
+            let inside = files.iter().filter_map(|file| path::inside(&root, file));
+            let paths = inside.map(|path| if path.is_empty() { SINGLE_FILE } else { path });
+            by_volume.entry(volume).or_default().extend(paths.map(str::to_owned));
+        }
+    }
+    by_volume
 }
 
 /// Finds the container of a Compose service by its full name. It may run in the tasks of another.

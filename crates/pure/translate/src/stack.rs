@@ -72,7 +72,10 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     (wish.trees, withheld) = local.finish();
     let mut images = build::assign_images(&input, &mut services)?;
     if bundle.preview.is_some() {
-        previews::separate_builds(&project, &mut images.builds);
+        images.builds.iter_mut().for_each(|build| build.hidden_files = Some(project.unread_files.clone()));
+    }
+    if bundle.preview.is_some() || bundle.named_service.is_some() {
+        build::drop_tags(&mut images.builds);
     }
     networks::add_links(&input, &mut services)?;
     networks::add_container_names(&input, &mut services);

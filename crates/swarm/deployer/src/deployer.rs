@@ -325,7 +325,12 @@ pub(crate) fn load_on(
             "{stack} was not deployed, because previews have been switched off"
         )));
     }
-    Ok(skep_translate::translate(&bundle, monitor))
+    let mut translated = skep_translate::translate(&bundle, monitor);
+    if let (Ok(translation), Some(preview)) = (&mut translated, view.as_preview(&stack)) {
+        translation.wish.private_files_of_production =
+            skep_translate::private_files_in_volumes(&view.revisions(preview.production));
+    }
+    Ok(translated)
 }
 
 /// Loads the project at the wish's path. It gets no variable of the daemon, and no file outside the commit. Blocks.

@@ -144,3 +144,48 @@ services:
     push("again");
     shell.soon("get fix-b.try.test", "again");
 }
+
+#[test]
+fn a_copy_of_a_mounted_project_has_its_data_but_no_env_file_or_secret_and_outlives_a_host() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let compose = "
+services:
+  web:
+    image: busybox
+    init: true
+    command: sleep 1d
+    env_file: more.env
+    secrets: [key]
+    volumes: ['.:/app']
+  tool: {image: busybox, profiles: [tools], env_file: tool.env}
+secrets: {key: {file: key}}";
+    let shop = Project::new(&shell, "shop", compose);
+    for (file, text) in [(".env", "A=live-a"), ("more.env", "B=live-b"), ("tool.env", "C=live-c"), ("key", "live-key")]
+    {
+        shop.write(file, text);
+    }
+    shell.change("docker node update --availability pause node2");
+    shop.deploy(0);
+    shell.change("docker node update --availability active node2");
+    // A deploy replaces no file that a task has written to.
+    shop.exits(0, "skep exec -w /app web sh -c 'echo row | tee -a .env more.env tool.env key rows'");
+    shop.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target; skep volume backup --all");
+    shop.exits(0, "skep preview enable --domain try.test --from-backup");
+    let deploy = |node: &str| {
+        shop.exits(0, &format!("{DEPLOY} --preview a"));
+        let seen = shop.exits(0, "skep exec --preview a web grep -r . /app; skep ps --preview a");
+        has(&seen, &["/app/rows:row", node]);
+        assert!(!seen.contains("live-"), "{seen}");
+    };
+    deploy("node2");
+    shop.write("page.html", "edited");
+    deploy("node2");
+
+    shop.exits(0, "skep lab kill --name $LAB node2");
+    shell.soon("docker node ls", "Down");
+    shop.exits(0, "skep down --preview a");
+    deploy("node1");
+    shop.exits(0, "skep exec --preview a web touch /app/newer; skep lab start --name $LAB node2");
+    shell.soon("docker node inspect -f '{{.Status.State}}' node2", "ready");
+    shop.exits(0, "skep run --preview a web ls /app/newer; skep exec web grep live-a /app/.env");
+}

@@ -250,3 +250,15 @@ fn a_rollback_keeps_the_files_of_tasks_that_a_later_revision_has_shipped_too() {
     assert!(listing(volume.path()).contains(&"plugin=2".to_owned()), "edits arrive");
     assert_eq!(seed_with(&volume, &["index=1"]), ["index=1", "photo=real"]);
 }
+
+#[test]
+fn a_copy_loses_its_private_files_and_nothing_outside_of_it() {
+    let outside = seeded(&[".env=host"]);
+    let link = format!("out>{}", outside.path().display());
+    let volume = seeded(&[".env>live", "live=1", "a/", "a/.env=2", "key=3", "page=4", &link]);
+    write(&volume, "key", "changed by a task");
+    remove_private_files(volume.path(), ["key", "out/.env", "missing"].map(String::from).into()).unwrap();
+    assert_eq!(listing(volume.path()), [".env>live", "a/", &link, "page=4"]);
+    assert_eq!(listing(outside.path()), [".env=host"]);
+    assert_eq!(seed_with(&volume, &[".env=own", "key=own"]), [".env=own", "key=own"]);
+}

@@ -253,7 +253,7 @@ pub(crate) fn consequences(
 }
 
 fn effect_on(view: &View, name: &str, source: &Restoration, now: Timestamp) -> String {
-    let Restoration { from, snapshot, folder, loader } = source;
+    let Restoration { from, snapshot, folder, loader, .. } = source;
     let mut sentence = format!(
         "Snapshot {}{} of {from}, from {} ({} ago), ",
         snapshot.short_id(),

@@ -40,6 +40,7 @@ fn restore() -> Job {
         folder: None,
         spares_folder: false,
         load: None,
+        private_files: None,
     }
 }
 

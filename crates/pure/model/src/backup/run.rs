@@ -63,6 +63,9 @@ pub struct Restoration {
     /// Present if the snapshot is a dump, which becomes the volume's files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loader: Option<Box<Loader>>,
+    /// Present for a preview's copy, which gets neither the files at these paths nor any `.env`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private_files: Option<BTreeSet<String>>,
 }
 
 /// A copy of a database's service that no client can reach. It starts on an empty volume and loads a dump, and its
@@ -93,7 +96,7 @@ impl Loader {
 impl Restoration {
     /// A restore of the snapshot's files into a volume.
     pub fn new(from: &str, snapshot: Snapshot) -> Self {
-        Self { from: from.to_owned(), snapshot, folder: None, loader: None }
+        Self { from: from.to_owned(), snapshot, folder: None, loader: None, private_files: None }
     }
 }
 
@@ -169,6 +172,9 @@ pub enum Job {
         spares_folder: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         load: Option<Load>,
+        /// See [`Restoration::private_files`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        private_files: Option<BTreeSet<String>>,
     },
     /// Puts a path back into the volume with this marker, or into the folder of the host that it stands for.
     RestorePath {

@@ -50,6 +50,8 @@ pub struct PulledTags {
 pub struct RunRequest {
     /// The name in the Compose file.
     pub service: String,
+    /// The run's name within its stack. By default it gets a random one.
+    pub name: String,
     pub command: Vec<String>,
     /// Split into words as by a shell. An empty text removes the image's.
     pub entrypoint: Option<String>,

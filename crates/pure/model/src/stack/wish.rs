@@ -25,6 +25,8 @@ pub struct StackWish {
     pub external_volumes: BTreeSet<String>,
     pub trees: Vec<TreeWish>,
     pub source: Source,
+    /// For a preview: the paths of env files and secrets in production's volumes, by volume.
+    pub private_files_of_production: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

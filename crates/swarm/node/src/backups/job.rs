@@ -30,7 +30,7 @@ impl Work {
                     .await
             }
             Job::SaveState { details } => Box::pin(self.save_state(details)).await,
-            Job::Restore { snapshot, marker, labels, folder, spares_folder, load, .. } => {
+            Job::Restore { snapshot, marker, labels, folder, spares_folder, load, private_files, .. } => {
                 let order = RestoreOrder {
                     snapshot,
                     marker,
@@ -38,6 +38,7 @@ impl Work {
                     folder: folder.as_deref(),
                     spares_folder: *spares_folder,
                     load: load.as_ref(),
+                    private_files: private_files.clone(),
                 };
                 Box::pin(self.restore(order)).await
             }

@@ -1,5 +1,6 @@
 //! The jobs that restore a volume, a folder of the host, or one path in them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -22,6 +23,7 @@ pub(super) struct RestoreOrder<'a> {
     pub(super) folder: Option<&'a str>,
     pub(super) spares_folder: bool,
     pub(super) load: Option<&'a Load>,
+    pub(super) private_files: Option<BTreeSet<String>>,
 }
 
 /// A copy beside a host's folder. It is deleted unless it is kept.
@@ -72,6 +74,9 @@ impl Work {
         let (is_loaded, is_file, of_volume) =
             (order.load.is_some(), snapshot.details.is_file && staged.is_some(), scratch.data());
         blocking(move || {
+            if let Some(paths) = order.private_files {
+                skep_engine::remove_private_files(&fetched, paths)?;
+            }
             if !is_loaded {
                 fs::rename(if is_file { only_file(&fetched)? } else { fetched.clone() }, &data)?;
             }

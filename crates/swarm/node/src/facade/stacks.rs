@@ -45,10 +45,16 @@ impl Accepted {
 
 impl Node {
     #[boxed]
-    pub async fn stack_deploy(&self, caller: &Caller, mut deployment: Deployment) -> Result<Accepted> {
+    pub async fn stack_deploy(&self, caller: &Caller, deployment: Deployment) -> Result<Accepted> {
+        Accepted::of(self.write_deployment(caller, deployment).await?)
+    }
+
+    /// Makes a revision, or the run of [`Deployment::run`].
+    #[boxed]
+    pub async fn write_deployment(&self, caller: &Caller, mut deployment: Deployment) -> Result<Reply> {
         self.check_stack_access(caller, &deployment.wish.name).await?;
         self.complete(&mut deployment).await?;
-        Accepted::of(self.write(caller, Intent::Deploy(Box::new(deployment))).await?)
+        self.write(caller, Intent::Deploy(Box::new(deployment))).await
     }
 
     /// Returns what [`Node::stack_deploy`] would do now, and writes nothing.

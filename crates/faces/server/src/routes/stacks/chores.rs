@@ -3,14 +3,21 @@
 use std::time::Duration;
 
 use axum::Json;
+use axum::extract::State;
 use skep_access::{Chore, ChoreWish, Intent};
 use skep_api::stack::ChoreReply;
+use skep_deployer::Purpose;
 use skep_model::stack::chores::RunRequest;
+use skep_model::stack::git::DeployOptions;
+use skep_translate::{MAX_BUNDLE_JSON_BYTES, ProjectRun};
 
+use super::deploy::{complete, decode_files};
 use crate::door::Door;
 use crate::error::Result;
-use crate::extract::{OwnJson, Params, Path};
+use crate::extract::{OwnJson, Params, Path, RawJson};
 use crate::route::{Need, Route, doc, post};
+use crate::stack_images::ImageCaller;
+use crate::state::ServerState;
 
 const GRACE: &str = "Seconds after which a task is killed, up to a day; by default its `stop_grace_period`.";
 pub(super) const SERVICE: &str = "A service's name in the Compose file; by default all. It may be repeated.";
@@ -35,6 +42,11 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<RunRequest>()
                 .returns::<ChoreReply>(),
         ),
+        post("/skep/stacks/{name}/run/project", Need::Stack, run_project).body(MAX_BUNDLE_JSON_BYTES).manual(
+            doc("Creates a one-off run from Compose files, and deploys nothing.")
+                .takes::<ProjectRun>()
+                .returns::<ChoreReply>(),
+        ),
         post("/skep/stacks/{name}/lease", Need::Stack, renew).unaudited().manual(
             doc("Keeps a one-off run for another minute.")
                 .query("run", "The name of its service.")
@@ -56,6 +68,23 @@ async fn perform(door: Door, chore: Chore, stack: String, query: Params) -> Resu
 
 async fn run(door: Door, Path(stack): Path<String>, OwnJson(wish): OwnJson<RunRequest>) -> Result<Json<ChoreReply>> {
     write(door, Intent::RunOnce { stack, wish: Box::new(wish) }).await
+}
+
+async fn run_project(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(stack): Path<String>,
+    caller: ImageCaller,
+    body: RawJson,
+) -> Result<Json<ChoreReply>> {
+    let ProjectRun { mut project, run } = decode_files(body).await?;
+    project.named_service = Some(run.service.clone());
+    let (bundle, options) = (complete(caller, stack, project).await?, DeployOptions::default());
+    let mut ready = state.deployer().prepare(&state, &door.author(), bundle, None, &options, Purpose::Deploy).await?;
+    ready.deployment.run = Some(run);
+    let reply =
+        state.node().write_deployment(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
+    Ok(Json(ChoreReply { services: reply.services, warnings: [ready.warnings, reply.warnings].concat() }))
 }
 
 async fn renew(door: Door, query: Params) -> Result<()> {

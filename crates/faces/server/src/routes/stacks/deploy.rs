@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use serde::de::DeserializeOwned;
 use skep_access::{Consent, Deployment, StackRollback};
 use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
@@ -145,13 +146,19 @@ fn consent(query: &Params) -> Consent {
     }
 }
 
-/// The path names the stack, whatever the bundle or its files say: the role was checked for that name.
-async fn bundle(caller: ImageCaller, name: String, RawJson(body): RawJson) -> Result<Bundle> {
-    let decoded = skep_os::blocking(move || serde_json::from_slice::<Bundle>(&body)).await;
+pub(super) async fn decode_files<T: DeserializeOwned + Send + 'static>(RawJson(body): RawJson) -> Result<T> {
     // The decoder's text could quote a value.
-    let mut bundle = decoded.map_err(|error| {
+    skep_os::blocking(move || serde_json::from_slice(&body)).await.map_err(|error| {
         ApiError::invalid(format!("the body is no valid bundle: see line {}, column {}", error.line(), error.column()))
-    })?;
+    })
+}
+
+async fn bundle(caller: ImageCaller, name: String, body: RawJson) -> Result<Bundle> {
+    complete(caller, name, decode_files(body).await?).await
+}
+
+/// The path names the stack, whatever the bundle or its files say: the role was checked for that name.
+pub(super) async fn complete(caller: ImageCaller, name: String, mut bundle: Bundle) -> Result<Bundle> {
     bundle.name = name;
     skep_os::blocking(move || crate::routes::contents::complete(&caller.builder(), &mut bundle).map(|()| bundle)).await
 }

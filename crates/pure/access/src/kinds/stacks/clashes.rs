@@ -67,8 +67,7 @@ fn described(spec: &ServiceSpec) -> String {
 pub(super) fn check(request: &Request<'_>, present: &Present<'_>, content: &Content) -> Result<()> {
     let view = present.view;
     let mut in_use = InUse::default();
-    let lasting = view.services().filter(|service| view.one_off_run(&service.id).is_none());
-    for service in lasting.filter(|service| !present.live.contains_key(service.spec.name.as_str())) {
+    for service in view.services().filter(|service| !present.live.contains_key(service.spec.name.as_str())) {
         in_use.add(&service.spec);
         in_use.add_ports(&service.spec, service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     }

@@ -62,6 +62,11 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     variables::check_are_current(request.view, deployment)?;
     let Assembled { mut content, mut effects, pins, mut steps, mut warnings } =
         assemble(request, &present, deployment, wish)?;
+    if let Some(run) = &deployment.run {
+        check_external_volumes(request.view, wish)?;
+        pins.require_all()?;
+        return super::undeployed_run::create(request, wish, run, &content, steps);
+    }
     let changes_variables = deployment.with_old_variables.is_some();
     let chosen = match &deployment.with_old_variables {
         Some(old) => {
@@ -86,7 +91,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     pins.require_all()?;
     let data_step = match request.view.as_preview(&wish.name) {
         // Its data is disposable, and a branch cannot consent to anything.
-        Some(preview) => previews::backup::first_data(request.view, preview, &content, &mut effects),
+        Some(preview) => previews::backup::first_data(request.view, preview, wish, &content, &mut effects),
         None => {
             data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
             revisions::backup_unless(request.view, deployment.consent.no_backup)

@@ -28,6 +28,7 @@ mod selection;
 pub(crate) mod sleep;
 mod specs;
 mod steps;
+mod undeployed_run;
 mod uploads;
 pub(crate) mod variables;
 mod with_data;

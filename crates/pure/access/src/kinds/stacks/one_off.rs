@@ -9,6 +9,7 @@ use skep_model::container::HealthConfig;
 use skep_model::node::Availability;
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::stack::Content;
 use skep_model::stack::chores::{OneOffRun, RunRequest};
 use skep_model::storage::{FAILOVER_DELAY_LABEL, holds_data, host_path, is_within};
 use skep_model::task::{ContainerSpec, LogDriver, Mount, MountKind, Placement, RestartCondition, RestartPolicy, Task};
@@ -20,6 +21,7 @@ use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, View};
 
 use super::chores;
+use super::present::{Present, conflict};
 use super::selection::full_names;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -34,13 +36,29 @@ const KEPT_LABELS: [&str; 5] = [STACK_LABEL, SCOPE_LABEL, FOLDERS_LABEL, STOP_AF
 
 /// The reply has the id and the name of the run's service.
 pub(crate) fn create(request: &Request<'_>, stack: &str, wish: &RunRequest) -> Result<Admitted> {
-    let (view, present) = (request.view, chores::open(request, stack)?);
+    let present = chores::open(request, stack)?;
+    let content = present.found();
+    let source = present.live[full_name(stack, &content, wish)?.as_str()];
+    of_service(request, &present, &content, source, wish)
+}
+
+/// Finds the service that a run copies.
+pub(super) fn full_name(stack: &str, content: &Content, wish: &RunRequest) -> Result<String> {
+    full_names(stack, content, std::slice::from_ref(&wish.service))?.pop_first().ok_or_else(|| Denied::no_stack(stack))
+}
+
+/// `source` is one of the services in `content`. It need not be deployed.
+pub(super) fn of_service(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    content: &Content,
+    source: &Service,
+    wish: &RunRequest,
+) -> Result<Admitted> {
+    let (view, stack) = (request.view, present.name);
     if view.services_and_runs_of(stack).count() - present.live.len() >= MAX_RUNS {
         return Err(Denied::BadRequest(format!("{stack} has {MAX_RUNS} one-off runs already: see `skep ps`")));
     }
-    let content = present.found();
-    let named = full_names(stack, &content, std::slice::from_ref(&wish.service))?;
-    let source = named.first().map(|name| present.live[name.as_str()]).ok_or_else(|| Denied::no_stack(stack))?;
     let neighbour = neighbour(view, source);
     let slot = neighbour.and_then(|task| task.slot).unwrap_or(u64::from(!source.spec.mode.is_job()));
     let id = ServiceId::from_bits(request.facts.id);
@@ -48,8 +66,14 @@ pub(crate) fn create(request: &Request<'_>, stack: &str, wish: &RunRequest) -> R
     let member = source.spec.task.member(&wish.service).filter(|_| source.spec.short_name() != wish.service);
     let mut spec = member.map_or_else(|| source.spec.clone(), |member| source.spec.with_only(member));
     set_command(&mut spec.task.container, wish)?;
-    check_second_server(view, source, &spec)?;
-    let mut spec = without_identity(spec, format!("{:.50}-run-{:.6}", source.spec.name, id.as_str()));
+    let is_deployed = present.live.contains_key(source.spec.name.as_str());
+    let has_own_command = wish.entrypoint.is_some() || !wish.command.is_empty();
+    for other in view.services().filter(|other| other.id == source.id || !is_deployed) {
+        // A service's new version is the same server, whatever its image and flags.
+        let is_same_server = other.id == source.id && member.is_none() && !has_own_command;
+        check_second_server(view, other, if is_same_server { &other.spec } else { &spec })?;
+    }
+    let mut spec = without_identity(spec, name_of_run(request, present, source, &id, wish)?);
     place(view, source, neighbour, slot, &mut spec)?;
     if !wish.detach {
         // The output may be a dump, and every role reads logs.
@@ -57,22 +81,47 @@ pub(crate) fn create(request: &Request<'_>, stack: &str, wish: &RunRequest) -> R
     }
     skep_model::validate::service(&spec)?;
 
-    let needed = &content.with_dependencies(named.clone()) - &named;
+    let mut needed = content.with_dependencies([source.spec.name.clone()].into());
+    needed.remove(&source.spec.name);
     let needed = needed.iter().filter(|_| !wish.no_deps).filter_map(|name| present.live.get(name.as_str()).copied());
     let stopped = Vec::from_iter(needed.filter(|service| view.is_stopped(&service.id)));
-    let mut gates = chores::lasting_gates(&content, &source.spec.name);
+    let mut gates = chores::lasting_gates(content, &source.spec.name);
     let has_stop = |name: &str| present.live.get(name).is_some_and(|other| view.service_stop(&other.id).is_some());
     gates.retain(|gate| !wish.no_deps && has_stop(&gate.service));
     let run = OneOffRun { slot, gates, may_start: wish.detach, is_detached: wish.detach, renewals: 0 };
 
     let name = spec.name.clone();
-    let mut changes = chores::start(view, &content, &stopped);
+    let mut changes = chores::start(view, content, &stopped);
     changes.push(Change::CreateService(Box::new(Service::new(id.clone(), spec))));
     changes.push(view.put(Resource::new(id.as_str(), run).owned_by(Some(Owner::Service(id.clone())))));
     let mut admitted = request.admit_as("service.run", &source.spec.name, changes).creating(&id);
     admitted.reply.services.push(name);
     let warnings = stopped.iter().map(|service| format!("{} was stopped, and starts", service.spec.short_name()));
-    Ok(request.owning([ObjectKey::Service(source.id.clone())], admitted.warning(warnings)))
+    Ok(request.owning(is_deployed.then(|| ObjectKey::Service(source.id.clone())), admitted.warning(warnings)))
+}
+
+fn name_of_run(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    source: &Service,
+    id: &ServiceId,
+    wish: &RunRequest,
+) -> Result<String> {
+    if wish.name.is_empty() {
+        return Ok(format!("{:.50}-run-{:.6}", source.spec.name, id.as_str()));
+    }
+    let name = format!("{}_{}", present.name, wish.name);
+    request.authorize(|operator| operator.may_name(&name))?;
+    let revisions = present.coming.into_iter().chain(present.good);
+    let planned = revisions.flat_map(|revision| revision.content.services.keys());
+    let mut taken = present.view.services().map(|service| &service.spec.name).chain(planned);
+    if taken.any(|other| other.eq_ignore_ascii_case(&name)) {
+        return Err(conflict(format!(
+            "the name {} is taken by a service, or by a run of the last minute: choose another one",
+            wish.name
+        )));
+    }
+    Ok(name)
 }
 
 /// Extends the run's lease, and with `starts` lets its command begin.
@@ -129,12 +178,18 @@ fn check_second_server(view: &View, source: &Service, run: &ServiceSpec) -> Resu
     let runs =
         view.service_stop(&source.id).is_some() || view.tasks_of_service(&source.id).any(|task| task.may_be_running());
     let is_exclusive = (is_only_writer && runs) || database::is_server(&run.task.container);
-    let Some(mount) = twins::common_data(&run.task, &source.spec.task).next().filter(|_| is_exclusive) else {
+    let (mut task, live) = (run.task.clone(), &source.spec.task.container);
+    // A built image is named after its service, and a database has images of several makers.
+    let has_same_digest = task.container.image.split_once('@').is_some_and(|(_, digest)| live.image.ends_with(digest));
+    if has_same_digest || (database::is_server(&task.container) && database::is_server(live)) {
+        task.container.image.clone_from(&live.image);
+    }
+    let Some(mount) = twins::common_data(&task, &source.spec.task).next().filter(|_| is_exclusive) else {
         return Ok(());
     };
-    let name = source.spec.short_name();
+    let (owner, name) = (source.spec.short_name(), run.short_name());
     Err(Denied::BadRequest(format!(
-        "this would be a second server on the data of {name} in {}: name another command, as in `skep run {name} sh`",
+        "this would be a second server on the data of {owner} in {}: name another command, as in `skep run {name} sh`",
         mount.target
     )))
 }

@@ -30,7 +30,7 @@ pub(super) fn begin(
 ) -> Result<(), String> {
     let nodes = choose_nodes(scene, volumes, requested)?;
     let is_recovery = super::recovery::has_run(scene.plan.view(), &run.name);
-    for ((name, Restoration { from, snapshot, folder, loader }), node) in volumes.iter().zip(nodes) {
+    for ((name, Restoration { from, snapshot, folder, loader, private_files }), node) in volumes.iter().zip(nodes) {
         let is_known =
             match folder.as_ref().map_or(Ok(false), |folder| shares_folder(scene, name, folder, snapshot, &node)) {
                 // A recovery has only folders of one host at each path.
@@ -57,6 +57,7 @@ pub(super) fn begin(
             folder: folder.clone(),
             spares_folder: folder.is_some() && !is_known && (scene.view.is_rehearsal() || is_recovery),
             load: loader.as_ref().map(|loader| loader.load.clone()),
+            private_files: private_files.clone(),
         };
         run.status.parts.insert(name.clone(), Part { node, job, has_begun: false });
         scene.records.replace(vec![volume]);

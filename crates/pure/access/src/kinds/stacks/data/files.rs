@@ -209,7 +209,8 @@ fn plan_import(request: &Request<'_>, stack: &str, wish: &TreeWish, plan: &mut D
     }
     if !request.facts.is_plan {
         return Err(Denied::BadRequest(format!(
-            "the data in {data} is not in the volume {volume} yet: run `skep deploy` again, which imports it"
+            "the data in {data} is not in the volume {volume} yet: `skep deploy` imports it for its services, and \
+             `skep volume import {volume}` for a run"
         )));
     }
     plan.changes.push(if is_repeated {

@@ -45,6 +45,7 @@ pub(in crate::kinds::stacks) fn add_password_hooks(wish: &mut StackWish) {
 pub(in crate::kinds::stacks) fn first_data(
     view: &View,
     preview: PreviewName<'_>,
+    wish: &StackWish,
     content: &Content,
     plan: &mut DataPlan,
 ) -> DataStep {
@@ -63,7 +64,9 @@ pub(in crate::kinds::stacks) fn first_data(
             let sentence = match restoration(view, &source, spec, mount) {
                 Ok(restoration) => {
                     let moment = restoration.snapshot.moment.whole_seconds();
-                    volumes.insert(name.clone(), restoration);
+                    let private_files =
+                        Some(wish.private_files_of_production.get(&source).cloned().unwrap_or_default());
+                    volumes.insert(name.clone(), Restoration { private_files, ..restoration });
                     let keeps_password = database::is_server(&spec.task.container) && !is_postgres(spec);
                     let passwords = if keeps_password { " Its users have production's passwords." } else { "" };
                     format!("{name} begins with a copy of the backup of {source} from {moment}.{passwords}")
