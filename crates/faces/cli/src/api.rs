@@ -1,6 +1,7 @@
 //! Requests to the daemon: with JSON, as a stream of lines, and as a connection of their own.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -30,50 +31,52 @@ pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 pub(crate) const LOGINS: &str = "x-registry-config";
 
 #[derive(Clone)]
-pub(crate) struct Api(pub(crate) Client);
+pub(crate) struct Api {
+    pub(crate) client: Client,
+    /// Has the socket of the shared SSH connection.
+    _ssh_folder: Option<Arc<tempfile::TempDir>>,
+}
 
 impl Api {
     pub(crate) fn of(daemon: &Daemon) -> anyhow::Result<Self> {
-        daemon.client().map(Self)
+        Self::new(daemon.client()?)
     }
 
-    /// Returns a client whose requests share one connection, with the folder of [`Self::share_ssh_connection`].
-    pub(crate) async fn signed_in(daemon: &Daemon) -> anyhow::Result<(Self, Option<tempfile::TempDir>)> {
-        let mut api = Self::of(daemon)?;
-        let connection = api.share_ssh_connection()?;
-        if connection.is_some() {
-            // Requests that begin together would each sign in, and ssh would complain of the shared socket.
-            api.call("GET", "/_ping", Vec::new()).await?;
-        }
-        Ok((api, connection))
-    }
-
-    /// Makes all requests over SSH share one connection, so that the user signs in once. Keep the returned folder,
-    /// which has the connection's socket.
-    pub(crate) fn share_ssh_connection(&mut self) -> io::Result<Option<tempfile::TempDir>> {
-        self.0.pool = self.is_remote().then(skep_client::Pool::default);
+    /// Its requests share their connections. Over SSH the user signs in once, as firewalls and hardware keys need it.
+    pub(crate) fn new(mut client: Client) -> anyhow::Result<Self> {
+        client.pool = (!client.host.starts_with("unix://")).then(skep_client::Pool::default);
         // The ssh of Windows cannot share a connection.
-        if cfg!(windows) || !self.0.host.starts_with("ssh://") {
-            return Ok(None);
+        if cfg!(windows) || !client.host.starts_with("ssh://") {
+            return Ok(Self { client, _ssh_folder: None });
         }
         // The path of a socket has at most 108 bytes, for which TMPDIR may be too long.
-        let folder = tempfile::tempdir_in("/tmp").or_else(|_| tempfile::tempdir())?;
+        let folder =
+            tempfile::tempdir_in("/tmp").or_else(|_| tempfile::tempdir()).context("cannot make a temporary folder")?;
         let options = ["ControlMaster=auto", "ControlPersist=5", "ServerAliveInterval=5"];
-        self.0.ssh_options.extend(options.map(str::to_owned));
-        self.0.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
-        Ok(Some(folder))
+        client.ssh_options.extend(options.map(str::to_owned));
+        client.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
+        Ok(Self { client, _ssh_folder: Some(Arc::new(folder)) })
+    }
+
+    /// Fails at once if SSH does, for commands that would repeat their requests.
+    pub(crate) async fn signed_in(daemon: &Daemon) -> anyhow::Result<Self> {
+        let api = Self::of(daemon)?;
+        if api.client.host.starts_with("ssh://") {
+            api.call("GET", "/_ping", Vec::new()).await?;
+        }
+        Ok(api)
     }
 
     pub(crate) fn is_remote(&self) -> bool {
-        !self.0.host.starts_with("unix://")
+        !self.client.host.starts_with("unix://")
     }
 
     /// The dashboard's port may be shared, so `Host` must be the real one.
     pub(crate) fn host(&self) -> &str {
-        self.0
+        self.client
             .host
             .strip_prefix("tcp://")
-            .or(self.0.host.strip_prefix("https://"))
+            .or(self.client.host.strip_prefix("https://"))
             .map_or("skep", |address| address.trim_end_matches('/'))
     }
 
@@ -105,7 +108,7 @@ impl Api {
     }
 
     async fn exchange(&self, limit: Duration, request: Request<Body>) -> anyhow::Result<Bytes> {
-        let exchange = async { Ok(self.0.send(request).await?.collect().await?.to_bytes()) };
+        let exchange = async { Ok(self.client.send(request).await?.collect().await?.to_bytes()) };
         tokio::time::timeout(limit, exchange).await.context("the daemon did not answer")?
     }
 
@@ -145,14 +148,14 @@ impl Api {
     }
 
     pub(crate) async fn lines(&self, path: &str) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        Ok(lines_of(self.0.send(self.request("GET", path, Bytes::new())?).await?))
+        Ok(lines_of(self.client.send(self.request("GET", path, Bytes::new())?).await?))
     }
 
     pub(crate) async fn upgrade(&self, path: &str, body: &impl Serialize) -> anyhow::Result<TokioIo<Upgraded>> {
         let mut request = self.request("POST", path, encode(body)?.into())?;
         request.headers_mut().insert("connection", "Upgrade".parse()?);
         request.headers_mut().insert("upgrade", "tcp".parse()?);
-        Ok(TokioIo::new(hyper::upgrade::on(self.0.send(request).await?).await?))
+        Ok(TokioIo::new(hyper::upgrade::on(self.client.send(request).await?).await?))
     }
 }
 

@@ -53,8 +53,7 @@ pub(crate) async fn run(daemon: &Daemon, kind: &str, command: BlobCommand) -> an
         BlobCommand::Set { name, file, wait } => (name, file, wait),
     };
     let value = Disk::default().read(&file, MAX_BYTES).with_context(|| format!("cannot read {file}"))?;
-    let mut api = Api::of(daemon)?;
-    let _connection = api.share_ssh_connection()?;
+    let api = Api::of(daemon)?;
     let reply: SetReply = decode(&api.call("POST", &format!("/skep/{kind}s/{}/set", escaped(&name)), value).await?)?;
     warn(&reply.warnings);
     let mut watcher = Watcher::new(&api, wait)?;

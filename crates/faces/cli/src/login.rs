@@ -68,7 +68,7 @@ impl Login {
         let certificates =
             Some(if authority.is_some() { trial.path().to_owned() } else { known_swarms::folder(&name) });
         let connect = |swarm: &KnownSwarm| {
-            anyhow::Ok(Api(skep_client::Client { certificates: certificates.clone(), ..swarm.client(&name)? }))
+            Api::new(skep_client::Client { certificates: certificates.clone(), ..swarm.client(&name)? })
         };
         let ssh_options = KnownSwarms::read()?.swarms.remove(&name).unwrap_or_default().ssh_options;
         let mut swarm = KnownSwarm { url, ssh_options, ..KnownSwarm::default() };
@@ -80,8 +80,7 @@ impl Login {
         } else {
             swarm.headers = self.sign_in(&connect(&swarm)?).await?;
         }
-        let mut api = connect(&swarm)?;
-        let _connection = api.share_ssh_connection()?;
+        let api = connect(&swarm)?;
         api.get::<Value>("/skep/stacks").await?;
         skep_provision::host::swarm_id(&api.get("/info").await?).clone_into(&mut swarm.id);
         context::check_name(&name, &swarm.id, &[&swarm.url])?;
@@ -131,7 +130,7 @@ impl Login {
         let response = loop {
             let mut request = api.request("POST", "/skep/sign-in", body.to_string().into())?;
             request.headers_mut().insert("user-agent", "skep login".parse()?);
-            let error = match api.0.send(request).await {
+            let error = match api.client.send(request).await {
                 Ok(response) => break response,
                 Err(error) => error.into(),
             };
@@ -141,7 +140,7 @@ impl Login {
                 }
                 Some(StatusCode::UNAUTHORIZED) => bail!("{error} (--code)"),
                 Some(StatusCode::PRECONDITION_REQUIRED) => {
-                    bail!("{error}: sign in once in a browser, at {}", api.0.host)
+                    bail!("{error}: sign in once in a browser, at {}", api.client.host)
                 }
                 _ => return Err(error),
             }
@@ -193,7 +192,7 @@ impl ContextCommand {
             Self::Rm { name } => {
                 let swarm = known.swarms.remove(&name).with_context(|| unknown(&name))?;
                 if swarm.headers.contains_key("cookie")
-                    && let Err(error) = Api(swarm.client(&name)?).post("/skep/session/end", &()).await
+                    && let Err(error) = Api::new(swarm.client(&name)?)?.post("/skep/session/end", &()).await
                 {
                     eprintln!("WARNING: the session was not ended: {}", plain(&format!("{error:#}")));
                 }

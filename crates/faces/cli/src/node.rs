@@ -57,8 +57,7 @@ pub struct Drain {
     format: Format,
 }
 
-pub(crate) async fn run(mut api: Api, command: NodeCommand) -> anyhow::Result<()> {
-    let _ssh = api.share_ssh_connection()?;
+pub(crate) async fn run(api: Api, command: NodeCommand) -> anyhow::Result<()> {
     match command {
         NodeCommand::Ls(list) => crate::listing::nodes(&api, &list).await,
         NodeCommand::Drain(drain) => drain.run(&api).await,

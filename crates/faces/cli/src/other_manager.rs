@@ -38,8 +38,8 @@ pub(crate) fn switch() -> Option<String> {
 
 /// Returns the swarm and its nodes, if its URL leads to one of its managers. The host may be in another swarm by now.
 async fn probe(name: &str, swarm: KnownSwarm) -> Option<(KnownSwarm, Vec<Value>)> {
-    let mut api = Api(swarm.client(name).ok()?);
-    api.0.ssh_options.extend(PROBE_OPTIONS.map(str::to_owned));
+    let mut api = Api::new(swarm.client(name).ok()?).ok()?;
+    api.client.ssh_options.extend(PROBE_OPTIONS.map(str::to_owned));
     let answers = async { tokio::try_join!(api.get("/info"), api.get("/nodes")) };
     let (info, nodes) = tokio::time::timeout(PROBE_LIMIT, answers).await.ok()?.ok()?;
     (swarm_id(&info) == swarm.id).then_some((swarm, nodes))

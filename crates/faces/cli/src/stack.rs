@@ -16,6 +16,7 @@ mod lists;
 mod logs;
 mod members;
 mod previews;
+mod project;
 mod removal;
 mod seen;
 mod variables;
@@ -175,7 +176,7 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
     if let StackCommand::Config(flags) = &command {
         return deploy::config(flags).map(|()| ExitCode::SUCCESS);
     }
-    let (api, _connection) = Api::signed_in(daemon).await?;
+    let api = Api::signed_in(daemon).await?;
     let may_change = match &command {
         StackCommand::Deploy(flags) => !flags.wait.quiet,
         StackCommand::Rollback { wait, .. } => !wait.quiet,

@@ -227,7 +227,7 @@ async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
     if to_stdout && std::io::stdout().is_terminal() {
         bail!("a backup is binary: name a file, or redirect the output");
     }
-    let response = api.0.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
+    let response = api.client.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
     if to_stdout {
         let header = receive(response, &mut std::io::stdout().lock()).await?;
         return print_summary(&header, "standard output");
@@ -299,7 +299,7 @@ async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow:
         Frame::data(part)
     });
     let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
-    let answer = api.0.send(request).await?.into_body().collect().await?.to_bytes();
+    let answer = api.client.send(request).await?.into_body().collect().await?.to_bytes();
     let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
     print_restored(api, &node_id).await;
     Ok(())

@@ -67,8 +67,7 @@ fn report(node: &UpgradeHost, text: &str) {
 }
 
 impl Upgrade {
-    pub(crate) async fn run(&self, mut api: Api) -> anyhow::Result<()> {
-        let _ssh = api.share_ssh_connection()?;
+    pub(crate) async fn run(&self, api: Api) -> anyhow::Result<()> {
         let file = Upload::open(&self.file, self.sha256.as_deref())
             .with_context(|| format!("cannot use {}", self.file.display()))?;
         let plan = self.plan_if_well(&api).await.context("nothing was changed")?;
@@ -96,7 +95,9 @@ impl Upgrade {
 
     async fn plan_if_well(&self, api: &Api) -> anyhow::Result<UpgradePlan> {
         let plan: UpgradePlan = match api.get(PLAN).await {
-            Err(error) if is_too_old(&error) => bail!("the manager at {} is too old for this. {BY_HAND}", api.0.host),
+            Err(error) if is_too_old(&error) => {
+                bail!("the manager at {} is too old for this. {BY_HAND}", api.client.host)
+            }
             answer => answer?,
         };
         ensure!(plan.node_problems.is_empty(), "the swarm is unwell:\n  {}", plan.node_problems.join("\n  "));

@@ -79,7 +79,7 @@ async fn pass_on(api: &Api, mut request: Request<Watched<Incoming>>) -> Response
         request.headers_mut().insert(UPGRADE, HeaderValue::from_static("tcp"));
     }
     let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-    let mut response = match api.0.send(request).await {
+    let mut response = match api.client.send(request).await {
         Ok(response) => response,
         Err(error) => return refusal(error).map(Either::Right),
     };
@@ -120,7 +120,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("docker.sock");
         let daemon = skep_client::Client::new(format!("unix://{}", directory.path().join("absent").display()));
-        tokio::spawn(serve(UnixListener::bind(&socket).unwrap(), Api(daemon)));
+        tokio::spawn(serve(UnixListener::bind(&socket).unwrap(), Api::new(daemon).unwrap()));
         let body = vec![0; 32 << 20];
         let head = format!("POST /build HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
         let mut stream = UnixStream::connect(&socket).await.unwrap();

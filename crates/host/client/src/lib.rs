@@ -83,6 +83,10 @@ impl Client {
     #[boxed]
     pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, Error> {
         request.headers_mut().extend(self.headers.clone());
+        let _turn = match &self.pool {
+            Some(pool) if self.host.starts_with("ssh://") => pool.await_turn().await,
+            _ => None,
+        };
         let mut connection = match self.pool.as_ref().and_then(Pool::take) {
             Some(idle) => idle,
             None => self.connect().await?,

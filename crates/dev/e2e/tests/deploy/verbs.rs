@@ -224,3 +224,45 @@ volumes: {data: }";
     shop.sh("skep start").fails("skep service explain shop_cache");
     shop.exits(0, "skep stop; skep run cache rm /data/bad; skep start");
 }
+
+#[test]
+fn a_run_from_the_folder_has_its_new_build_and_secrets_and_changes_nothing_that_is_deployed() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let compose = r#"
+services:
+  web:
+    build: {dockerfile_inline: "FROM busybox\nCOPY version /"}
+    init: true
+    command: httpd -f -h /site
+    volumes: ['./site:/site']
+    deploy: {placement: {constraints: [node.role == worker]}}
+  tool: {image: busybox, profiles: [tools], depends_on: [web], secrets: [key], networks: [default, own]}
+  report: {image: busybox, profiles: [tools], depends_on: [tool]}
+  unrelated: {build: ./missing, profiles: [tools]}
+networks: {own: }
+secrets: {key: {file: key}}"#;
+    let shop = Project::new(&shell, "shop", compose);
+    for (file, text) in [("version", "old"), ("site/index.html", "page"), ("key", "key ")] {
+        shop.write(file, text);
+    }
+    shop.deploy(0);
+    let tasks = shop.tasks("web");
+    assert_eq!(shop.sh("skep run tool sh -c 'cat /run/secrets/key; wget -qO- web'").ok(), "key page");
+    shop.sh("skep run report true").fails("depends on tool, which is not deployed");
+    shop.sh("skep run wbe true").fails("Did you mean web?");
+
+    shop.write("version", "new ");
+    assert_eq!(shop.sh("skep run --build web cat /version; skep run web cat /version").ok(), "new old");
+    has(&shop.exits(0, &format!("{DEPLOY} --no-build")), &["Nothing has changed"]);
+    shop.edit("compose.yaml", "httpd -f", "httpd -v -f");
+    shop.sh("skep run --build web").fails("a second server");
+    shop.write("site/index.html", "draft");
+    shop.sh("skep run --build web true").fails("shares them with web");
+    assert_eq!(shop.sh("skep run tool wget -qO- web").ok(), "page");
+
+    shop.exits(0, "skep run -d --name long web sh -c 'echo begun; sleep 1d'");
+    shell.soon("skep logs -p shop long", "begun");
+    shop.sh("skep run --name long web true").fails("is taken");
+    shop.exits(0, "skep stop long");
+    assert_eq!((shop.tasks("web"), shop.sh("skep stack ls --format '{{.Revision}}'").ok()), (tasks, "1".to_owned()));
+}

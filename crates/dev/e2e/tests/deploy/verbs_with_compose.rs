@@ -15,11 +15,12 @@ services:
     environment: [WORD=honey, V=$V]
     secrets: [key]
     volumes: ['data:/data']
+  tool: {<<: *all, profiles: [tools], command: cat /data/rows /tree/sub/file, volumes: ['data:/data', './tree:/tree:ro']}
 secrets: {key: {file: key}}
 volumes: {data: }";
 
 /// `c` is either program.
-const LINES: [&str; 23] = [
+const LINES: [&str; 24] = [
     "c up -d --wait >&2; c ps --services | sort",
     "c exec -T web sh -c 'echo $WORD; echo hidden >&2; exit 7'",
     "echo row | c exec -T web tee /data/rows",
@@ -30,6 +31,7 @@ const LINES: [&str; 23] = [
     "c run --rm -T web cat </bin/busybox | cmp - /bin/busybox",
     "c run --rm -T -u 12 -w /data -e 'WORD={{.Node.ID}}' --entrypoint 'sh -e' web -c 'id -u; pwd; echo $WORD'",
     "c run --rm -T web missing",
+    "c run --rm -T tool; c --profile tools run --rm -T --name once tool echo named",
     "c cp key web:/data; c cp key web:/data/named; c cp tree web:/data; c cp tree web:/data/new; c cp tree/. web:/data",
     "c exec -T web find /data | sort",
     "mkdir got; c cp web:/data/rows got; c cp web:/data/tree got; c cp web:/data/tree got/new; find got | sort",

@@ -81,3 +81,14 @@ fn a_name_means_one_swarm_and_its_stored_key_opens_its_backups() {
     laptop(&shell, "skep login root@server2 --name production").fails("production is another swarm");
     laptop(&shell, "skep context rm production; skep login root@server2 --name production").ok();
 }
+
+#[test]
+fn a_command_signs_in_once_however_many_requests_it_makes() {
+    let Some(shell) = servers(1) else { return };
+    on(&shell, 1, "mkdir /var/lib/backups");
+    laptop(&shell, "skep setup -y root@server1; skep backup-target set /var/lib/backups").ok();
+    shell.sh(r#"sed -i "1i PermitLocalCommand yes\nLocalCommand echo in >>$PWD/sign-ins" ssh_config"#).ok();
+    for command in ["backup now", "service ls", "node ls"] {
+        assert_eq!(laptop(&shell, &format!(": >sign-ins; skep {command} >&2; cat sign-ins")).ok(), "in", "{command}");
+    }
+}

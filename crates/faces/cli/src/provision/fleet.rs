@@ -145,7 +145,7 @@ impl FleetFlags {
         };
         crate::context::remember(&self.name, swarm.clone())?;
         say(&format!("skep's commands now talk to the swarm {}", self.name));
-        swarm.client(&self.name).map(Api)
+        Api::new(swarm.client(&self.name)?)
     }
 }
 

@@ -123,8 +123,7 @@ impl Setup {
             self.form_swarm(&mut hosts, &addresses, &ports).await?;
             let manager = first_manager(&hosts).context("no host has become a manager")?;
             // A new connection, which has the user's new group.
-            let mut api = self.fleet.remember(manager, &hosts).await?;
-            let _connection = api.share_ssh_connection()?;
+            let api = self.fleet.remember(manager, &hosts).await?;
             try_network(&api, &hosts).await?;
             extras.apply(&api, &self.fleet.name).await
         };

@@ -18,7 +18,7 @@ pub(super) struct Ssh {
     pub(super) rights: Rights,
     pub(super) sudo_password: String,
     options: Vec<String>,
-    _shared_connection: Option<tempfile::TempDir>,
+    _shared_connection: Api,
 }
 
 pub(super) fn parse_destination(text: &str) -> anyhow::Result<String> {
@@ -32,15 +32,14 @@ pub(super) fn parse_destination(text: &str) -> anyhow::Result<String> {
 
 impl Ssh {
     pub(super) fn new(destination: &str, ssh_options: Vec<String>) -> anyhow::Result<Self> {
-        let mut api =
-            Api(skep_client::Client { ssh_options, ..skep_client::Client::new(format!("ssh://{destination}")) });
-        let _shared_connection = api.share_ssh_connection()?;
+        let api =
+            Api::new(skep_client::Client { ssh_options, ..skep_client::Client::new(format!("ssh://{destination}")) })?;
         Ok(Self {
             destination: destination.to_owned(),
             rights: Rights::None,
             sudo_password: String::new(),
-            options: api.0.ssh_options,
-            _shared_connection,
+            options: api.client.ssh_options.clone(),
+            _shared_connection: api,
         })
     }
 

@@ -244,7 +244,7 @@ async fn run(
         let progress = move |text| _ = news.try_send((index, News::Line(text)));
         if let Some(listing) = contents::store(api, node, store, move || context::list(&parts), progress).await? {
             let head = head(&format!("&store={}&listing={listing}", crate::escaped(store)));
-            let answer = api.0.send(head.body(skep_client::empty())?).await.map_err(anyhow::Error::from);
+            let answer = api.client.send(head.body(skep_client::empty())?).await.map_err(anyhow::Error::from);
             if !answer.as_ref().is_err_and(contents::were_lost) {
                 response = Some(answer?);
             }

@@ -280,7 +280,7 @@ mod tests {
                 }
             }
         });
-        let api = Api(skep_client::Client::new(format!("unix://{}", socket.display())));
+        let api = Api::new(skep_client::Client::new(format!("unix://{}", socket.display()))).unwrap();
         let change = Change { stack: "shop".into(), routes: ["plan", "deploy"], ..Change::default() };
         let result = Box::pin(change.submit(&api, "old")).await;
         (result, asked.lock().unwrap().clone())

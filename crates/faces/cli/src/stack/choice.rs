@@ -12,7 +12,7 @@ use crate::disk::{self, Disk};
 use crate::system::to_slashes;
 
 /// The flags of `docker compose` that decide the project's name.
-#[derive(Args, Default)]
+#[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Project")]
 pub(super) struct StackChoice {
     /// Name of the stack [default: that of the project in this folder]
@@ -40,26 +40,26 @@ fn project_name(text: &str) -> anyhow::Result<String> {
 
 impl StackChoice {
     pub(super) fn name(&self) -> anyhow::Result<String> {
-        let stack = self.of_project()?;
+        let stack = self.project_name.clone().map_or_else(|| name_of(&self.options()?), Ok)?;
         Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
     }
 
-    fn of_project(&self) -> anyhow::Result<String> {
-        if let Some(name) = &self.project_name {
-            return Ok(name.clone());
-        }
-        let options = Options {
+    pub(super) fn options(&self) -> anyhow::Result<Options> {
+        Ok(Options {
             files: self.file.iter().map(|path| to_slashes(path)).collect(),
             env_files: self.env_file.iter().map(|path| to_slashes(path)).collect(),
             project_directory: self.project_directory.as_deref().map(to_slashes),
             ..Options::in_folder(&disk::working_directory()?)
-        };
-        let of_variable = crate::known_swarms::variable("COMPOSE_PROJECT_NAME");
-        let name = of_variable.map_or_else(|| skep_compose::project_name(&Disk::default(), &options), Ok);
-        name.map_err(|problem| {
-            anyhow::anyhow!("{problem}\nWithout the project's files, name its stack: see `skep stack ls`, and -p.")
         })
     }
+}
+
+/// Reads the project's files only if no flag or variable names its stack.
+pub(super) fn name_of(options: &Options) -> anyhow::Result<String> {
+    let given = options.name.clone().or_else(|| crate::known_swarms::variable("COMPOSE_PROJECT_NAME"));
+    given.map_or_else(|| skep_compose::project_name(&Disk::default(), options), Ok).map_err(|problem| {
+        anyhow::anyhow!("{problem}\nWithout the project's files, name its stack: see `skep stack ls`, and -p.")
+    })
 }
 
 /// The stack of a command of `skep stack`.

@@ -4,17 +4,16 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
-use skep_api::stack::{GitRequest, RevisionFiles};
+use skep_api::stack::GitRequest;
 use skep_compose::{Files, limits};
 use skep_model::stack::previews::stack_name;
-use skep_model::stack::wish::StackWish;
-use skep_translate::Request;
 
 use super::change::{Change, warn};
 use super::display::Form;
 use super::flags::{FollowFlags, InputFlags, ProjectFlags, WaitFlags};
-use super::{build, path, previews, variables};
-use crate::api::{Api, refusal};
+use super::project::Project;
+use super::{path, previews, variables};
+use crate::api::Api;
 use crate::context::Daemon;
 use crate::credentials::read_secret;
 use crate::disk::Disk;
@@ -118,7 +117,8 @@ impl Deploy {
 }
 
 pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8> {
-    if let Some(stack) = flags.input.project.name.as_ref().filter(|_| flags.follow.unwatch) {
+    if flags.follow.unwatch {
+        let stack = &super::choice::name_of(&flags.input.project.options()?)?;
         api.call("DELETE", &format!("{}/git", path(stack)), Vec::new()).await?;
         if !flags.wait.quiet {
             to_stdout(&[Line::text(&format!("{stack} follows no branch any more."))]);
@@ -187,40 +187,14 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             short_body: None,
         });
     }
-    let mut request = Request { options, no_build: input.no_build, imports: true, ..Request::default() };
-    // The whole load has the better message for a project without a name.
-    if let Ok(stack) = skep_compose::project_name(&disk, &request.options) {
-        (request.stack_variables, request.preview) = variables::of_stack(api, &stack).await?;
-    }
-    let (mut bundle, mut translation) = skep_translate::collect(&disk, &request)?;
-    let mut remarks = Vec::new();
-    if request.options.profiles.is_empty() && disk.variable("COMPOSE_PROFILES").is_none() {
-        request.options.profiles = remembered_profiles(api, &translation.wish).await?;
-        if !request.options.profiles.is_empty() {
-            let profiles = request.options.profiles.join(", ");
-            remarks
-                .push(format!("The profiles of the last deploy stay on: {profiles}. `--profile ''` turns them off."));
-            (bundle, translation) = skep_translate::collect(&disk, &request)?;
-        }
-    }
-    if request.preview.is_some() {
-        translation.files.retain(|file| file != ".env" || input.project.env_files.contains(file));
-        let names = Vec::from_iter(request.stack_variables.keys().map(String::as_str)).join(", ");
-        let names = if names.is_empty() { "none yet" } else { &names };
-        remarks.push(format!("In place of env files, the preview has the variables of `skep env`: {names}."));
-    }
+    let mut project = Project::read(api, &disk, options, input.no_build).await?;
     if form != Form::Quiet {
-        remarks.insert(0, format!("Read {}.", translation.files.join(", ")));
-        to_stderr(&Vec::from_iter(remarks.iter().map(|remark| Line::text(remark))));
-    }
-    // An operator may build only for a preview that exists.
-
-    if request.preview.is_some() && builds && !translation.builds.is_empty() {
-        api.post(&format!("{}/reservation", path(&bundle.name)), &()).await?;
+        to_stderr(&Vec::from_iter(project.remarks.iter().map(|remark| Line::text(remark))));
     }
     if builds {
-        build::build_all(api, &translation, &mut bundle, input.pull, form).await?;
+        project.build(api, input.pull, form).await?;
     }
+    let Project { bundle, translation, .. } = project;
     let services = translation.wish.services.values();
     let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
     Ok(Change {
@@ -230,27 +204,13 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         parameters,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },
         body: serde_json::to_vec(&bundle)?.into(),
-        short_body: match request.preview {
-            Some(_) => None,
-            None => super::contents::shorten(api, bundle, &translation.shipped).await?,
+        short_body: match bundle.is_preview {
+            true => None,
+            false => super::contents::shorten(api, bundle, &translation.shipped).await?,
         },
         stack: translation.wish.name.clone(),
         local_data: translation.withheld.clone(),
     })
-}
-
-/// Returns the profiles of the stack's newest revision, if the project has profiles and chooses none. A deploy without
-/// them would remove their services.
-async fn remembered_profiles(api: &Api, wish: &StackWish) -> anyhow::Result<Vec<String>> {
-    if !wish.source.profiles.is_empty() || !wish.source.files.values().any(|text| text.contains("profiles")) {
-        return Ok(Vec::new());
-    }
-    match api.get::<RevisionFiles>(&format!("{}/files", path(&wish.name))).await {
-        Ok(last) => Ok(last.profiles.into_iter().filter(|profile| !profile.is_empty()).collect()),
-        // The stack is new, or the plan will be refused for the same reason.
-        Err(error) if refusal(&error).is_some_and(|status| status.is_client_error()) => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
 }
 
 fn git_request(url: &str, input: &InputFlags, follow: &FollowFlags) -> anyhow::Result<GitRequest> {

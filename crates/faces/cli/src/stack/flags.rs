@@ -117,7 +117,7 @@ pub(super) struct FollowFlags {
     #[arg(long, value_name = "DURATION", requires = "watch", value_parser = crate::time::seconds, help_heading = GIT)]
     pub(super) interval: Option<u64>,
     /// Stop following the branch; without --git nothing is deployed
-    #[arg(long, requires = "name", conflicts_with_all = ["watch", "preview"], help_heading = GIT)]
+    #[arg(long, conflicts_with_all = ["watch", "preview"], help_heading = GIT)]
     pub(super) unwatch: bool,
 }
 

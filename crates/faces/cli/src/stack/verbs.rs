@@ -5,6 +5,7 @@ mod down;
 mod lifecycle;
 mod process;
 mod run;
+mod run_project;
 
 use std::process::ExitCode;
 
@@ -38,6 +39,7 @@ pub enum Verb {
     ///
     /// The task has the deployed service's image, variables, secrets, networks and volumes, but none of its ports,
     /// aliases or sidecars. It is removed at its end, or a minute after this machine was last heard from.
+    /// A service that is not deployed, as one in a profile, is built and run from the files in this folder.
     #[command(after_help = "Examples:
   skep run web ./manage.py createsuperuser
   skep run db pg_dump -h db -U shop >dump.sql
@@ -72,7 +74,12 @@ impl Verb {
         match self {
             Self::Ps(verb) => verb.perform(lists::tasks).await?,
             Self::Logs(verb) => verb.perform(logs::run).await?,
-            Self::Run(verb) => return verb.perform_awake(run::run).await,
+            Self::Run(verb) => {
+                let choice = verb.choice.clone();
+                return verb
+                    .perform_awake(async |api: &Api, stack: &str, flags| run::run(api, stack, &choice, flags).await)
+                    .await;
+            }
             Self::Exec(verb) => return verb.perform_awake(process::exec).await,
             Self::Cp(verb) => verb.perform_awake(copy::run).await?,
             Self::Restart(verb) => verb.announced()?.perform(lifecycle::restart).await?,
@@ -103,7 +110,7 @@ impl<T: Args> OnStack<T> {
         work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>,
     ) -> anyhow::Result<R> {
         let stack = self.choice.name()?;
-        let (api, _connection) = Api::signed_in(&self.daemon).await?;
+        let api = Api::signed_in(&self.daemon).await?;
         let result = Box::pin(work(&api, &stack, self.flags)).await;
         crate::suggest::near_names(&api, "/skep/stacks", result).await
     }

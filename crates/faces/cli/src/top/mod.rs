@@ -66,14 +66,12 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
     let mut api = Api::of(daemon)?;
     let (sender, mut news) = mpsc::channel(QUEUE);
     // Over SSH all requests share the first connection, and only that one may write to the terminal.
-    let shared = tempfile::tempdir()?;
-    api.0.ssh_options = vec!["ControlMaster=auto".into(), format!("ControlPath={}/ssh", shared.path().display())];
     let first = api.lines(requests::WATCH).await?;
-    api.0.ssh_options.extend(["BatchMode=yes".into(), "LogLevel=QUIET".into()]);
+    api.client.ssh_options.extend(["BatchMode=yes".into(), "LogLevel=QUIET".into()]);
     let focus = watch::Sender::new(String::new());
     tokio::spawn(requests::watch(api.clone(), first, focus.subscribe(), sender.clone()));
     let mut terminate = system::terminations()?;
-    let mut state = State::new(api.0.host.clone());
+    let mut state = State::new(api.client.host.clone());
     let mut terminal = Terminal::enter()?;
     let mut has_changed = true;
     // Each page has a channel of its own, so that it gets nothing that was meant for the previous one.

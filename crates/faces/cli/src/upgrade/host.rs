@@ -59,7 +59,8 @@ impl Host {
         );
         let head = api.head("PUT", &path).header("content-type", "application/octet-stream");
         let request = head.body(file.body().await?)?;
-        let response = tokio::time::timeout(WORK_LIMIT, api.0.send(request)).await.context("it did not answer")??;
+        let response =
+            tokio::time::timeout(WORK_LIMIT, api.client.send(request)).await.context("it did not answer")??;
         Ok(self.staged.insert(decode(&response.collect().await?.to_bytes())?).clone())
     }
 

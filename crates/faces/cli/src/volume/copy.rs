@@ -53,7 +53,7 @@ impl TargetFlags {
 pub(super) async fn run(api: &Api, verb: &str, CopyArgs { from, to, flags }: CopyArgs) -> anyhow::Result<()> {
     let path = format!("/skep/volumes/{}/{verb}", escaped(&from));
     let mut lines = crate::api::lines_of(
-        api.0.send(api.request("POST", &path, serde_json::to_vec(&flags.target(&to))?.into())?).await?,
+        api.client.send(api.request("POST", &path, serde_json::to_vec(&flags.target(&to))?.into())?).await?,
     );
     let meter = Meter::default();
     let follow = async {

@@ -70,9 +70,7 @@ enum Input {
 
 pub(super) async fn run(api: &Api, ImportArgs { volume, source, flags }: ImportArgs) -> anyhow::Result<()> {
     let input = Input::open(&source, &volume)?;
-    let mut api = api.clone();
-    let _connection = api.share_ssh_connection()?;
-    consent::explain(&send(&api, &flags.target(&volume), input, flags.quiet).await?.consequences);
+    consent::explain(&send(api, &flags.target(&volume), input, flags.quiet).await?.consequences);
     println!("{volume}");
     Ok(())
 }
@@ -116,7 +114,7 @@ async fn send(api: &Api, target: &TransferTarget, input: Input, is_quiet: bool) 
     let frames = stream::poll_fn(move |context| queue.poll_recv(context)).map(|chunk| chunk.map(Frame::data));
     let head = api.head("POST", &path).header("content-type", "application/x-tar");
     let request = head.body(StreamBody::new(frames).boxed_unsync())?;
-    let answer = async { decode::<Effect>(&api.0.send(request).await?.collect().await?.to_bytes()) };
+    let answer = async { decode::<Effect>(&api.client.send(request).await?.collect().await?.to_bytes()) };
     let both = futures_util::future::try_join(write, answer);
     let (sockets, effect) = meter.during(&format!("Importing {}", target.name), is_quiet, both).await?;
     sockets.iter().for_each(|socket| eprintln!("The socket {socket:?} was left out."));

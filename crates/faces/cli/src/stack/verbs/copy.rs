@@ -76,7 +76,7 @@ fn archive_path(container: &str, path: &str) -> String {
 
 /// Returns null if the path does not exist.
 async fn stat(api: &Api, container: &str, path: &str) -> anyhow::Result<Value> {
-    match api.0.send(api.head("HEAD", &archive_path(container, path)).body(skep_client::empty())?).await {
+    match api.client.send(api.head("HEAD", &archive_path(container, path)).body(skep_client::empty())?).await {
         Err(
             skep_client::Error::Refused { status: StatusCode::NOT_FOUND, .. } | skep_client::Error::UnknownRequest(_),
         ) => Ok(Value::Null),
@@ -121,12 +121,12 @@ async fn pack(api: &Api, container: &str, path: &str, flags: &CopyFlags, tar: &m
 async fn upload(api: &Api, container: &str, folder: &str, is_for_user: bool, tar: File) -> anyhow::Result<()> {
     let path = format!("{}&noOverwriteDirNonDir=1&copyUIDGID={is_for_user}", archive_path(container, folder));
     let frames = ReaderStream::with_capacity(tokio::fs::File::from_std(tar), 64 << 10).map_ok(Frame::data);
-    api.0.send(api.head("PUT", &path).body(StreamBody::new(frames).boxed_unsync())?).await?;
+    api.client.send(api.head("PUT", &path).body(StreamBody::new(frames).boxed_unsync())?).await?;
     Ok(())
 }
 
 async fn receive(api: &Api, path: &str, mut to: impl Write) -> anyhow::Result<()> {
-    let mut chunks = api.0.send(api.head("GET", path).body(skep_client::empty())?).await?.into_data_stream();
+    let mut chunks = api.client.send(api.head("GET", path).body(skep_client::empty())?).await?.into_data_stream();
     while let Some(chunk) = chunks.try_next().await? {
         to.write_all(&chunk)?;
     }

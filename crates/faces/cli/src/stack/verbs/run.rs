@@ -13,9 +13,11 @@ use skep_model::task_error::START_FAILED;
 use tokio::time::sleep;
 
 use super::process::ProcessFlags;
+use super::run_project::Folder;
 use crate::api::{Api, decode, escaped, is_temporary, query};
 use crate::attach::{self, Streams};
 use crate::output::{Line, to_stderr, to_stdout};
+use crate::stack::choice::StackChoice;
 use crate::stack::members::{container_path, has_ended};
 use crate::stack::{path, warn};
 use crate::system;
@@ -45,8 +47,15 @@ pub struct RunFlags {
     volume: Vec<String>,
     #[arg(long, hide = true)]
     service_ports: bool,
-    #[arg(long, hide = true)]
+    /// Build and run the service as this folder describes it, without deploying it
+    #[arg(long)]
     build: bool,
+    /// Enable a profile when this folder is read; may be repeated [default: those of the last deploy]
+    #[arg(long = "profile", value_name = "PROFILE", add = crate::complete::profiles())]
+    profiles: Vec<String>,
+    /// Name of the run, for `skep logs` and `skep stop` [default: a random one]
+    #[arg(long)]
+    name: Option<String>,
 }
 
 struct Run<'a> {
@@ -59,17 +68,18 @@ struct Run<'a> {
 pub(super) async fn run(
     api: &Api,
     stack: &str,
-    RunFlags { process, entrypoint, no_deps, volume, service_ports, build, .. }: RunFlags,
+    choice: &StackChoice,
+    RunFlags { process, entrypoint, no_deps, volume, service_ports, build, profiles, name, .. }: RunFlags,
 ) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(
         volume.is_empty(),
         "the command runs on a server, so -v cannot reach your files: use a pipe, or `skep cp`"
     );
     anyhow::ensure!(!service_ports, "a run publishes no ports: use `skep port-forward`");
-    anyhow::ensure!(!build, "a run has the deployed image: build a new one with `skep deploy`, or with its --preview");
     let streams = process.streams();
     let request = RunRequest {
         service: process.service().to_owned(),
+        name: name.unwrap_or_default(),
         command: process.command(),
         entrypoint,
         env: process.variables(),
@@ -80,7 +90,18 @@ pub(super) async fn run(
         detach: process.detach,
         no_deps,
     };
-    let mut reply: ChoreReply = decode(&api.post(&format!("{}/run", path(stack)), &request).await?)?;
+    let folder = Folder { api, stack, choice, profiles };
+    let answer = match build {
+        true => Box::pin(folder.run(&request)).await?,
+        false => match api.post(&format!("{}/run", path(stack)), &request).await {
+            Ok(answer) => {
+                folder.warn_of_unread_files()?;
+                answer
+            }
+            Err(error) => Box::pin(folder.run_if_undeployed(&request, error)).await?,
+        },
+    };
+    let mut reply: ChoreReply = decode(&answer)?;
     warn(&reply.warnings);
     let run = Run { api, stack, name: reply.services.pop().context("the daemon has made no run")? };
     let work = async { if request.detach { run.detached().await } else { run.attached(streams).await } };

@@ -1,0 +1,70 @@
+//! Creates a one-off run from the project's folder: with `--build`, or of a service that is not deployed.
+
+use bytes::Bytes;
+use skep_compose::Options;
+use skep_model::stack::chores::RunRequest;
+use skep_model::text::NO_SERVICE;
+use skep_translate::ProjectRun;
+
+use crate::api::Api;
+use crate::disk::Disk;
+use crate::output::{Line, to_stderr};
+use crate::stack::choice::StackChoice;
+use crate::stack::display::Form;
+use crate::stack::project::Project;
+use crate::stack::{path, warn};
+
+pub(super) struct Folder<'a> {
+    pub(super) api: &'a Api,
+    pub(super) stack: &'a str,
+    pub(super) choice: &'a StackChoice,
+    pub(super) profiles: Vec<String>,
+}
+
+impl Folder<'_> {
+    pub(super) async fn run(&self, request: &RunRequest) -> anyhow::Result<Bytes> {
+        self.send(self.read(request).await?, request).await
+    }
+
+    /// `refusal` is the swarm's answer to a run of the deployed service. It stands unless only the folder has one.
+    pub(super) async fn run_if_undeployed(
+        &self,
+        request: &RunRequest,
+        refusal: anyhow::Error,
+    ) -> anyhow::Result<Bytes> {
+        if !refusal.to_string().contains(NO_SERVICE) {
+            return Err(refusal);
+        }
+        let name = format!("{}_{}", self.stack, request.service);
+        match self.read(request).await {
+            Ok(project) if project.translation.wish.services.contains_key(&name) => self.send(project, request).await,
+            Ok(_) => Err(refusal),
+            Err(error) => anyhow::bail!("{refusal}\nIt cannot run from this folder either: {error:#}"),
+        }
+    }
+
+    pub(super) fn warn_of_unread_files(&self) -> anyhow::Result<()> {
+        if !self.choice.options()?.env_files.is_empty() {
+            warn(&["the run has the deployed variables: only with --build does it get those of --env-file".to_owned()]);
+        }
+        Ok(())
+    }
+
+    async fn read(&self, request: &RunRequest) -> anyhow::Result<Project> {
+        let options = Options {
+            name: Some(self.stack.to_owned()),
+            profiles: self.profiles.clone(),
+            named_service: Some(request.service.clone()),
+            ..self.choice.options()?
+        };
+        Project::read(self.api, &Disk::default(), options, false).await
+    }
+
+    async fn send(&self, mut project: Project, request: &RunRequest) -> anyhow::Result<Bytes> {
+        let files = project.translation.files.join(", ");
+        to_stderr(&[Line::text(&format!("Running {} from {files}. Nothing is deployed.", request.service))]);
+        project.build(self.api, false, Form::automatic()).await?;
+        let body = ProjectRun { project: project.bundle, run: request.clone() };
+        self.api.post(&format!("{}/run/project", path(self.stack)), &body).await
+    }
+}
