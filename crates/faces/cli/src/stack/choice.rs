@@ -8,6 +8,7 @@ use skep_model::stack::previews::stack_name;
 
 use crate::api::Api;
 use crate::complete;
+use crate::context::Daemon;
 use crate::disk::{self, Disk};
 use crate::system::to_slashes;
 
@@ -93,5 +94,32 @@ impl StackName {
         let Some(number) = self.stack.as_ref().and_then(|word| word.parse().ok()) else { return Ok(None) };
         let stacks: Vec<StackRow> = api.get("/skep/stacks").await?;
         Ok(self.stack.take_if(|word| stacks.iter().all(|stack| stack.name != *word)).and(Some(number)))
+    }
+}
+
+/// A command's own flags, with those that choose the stack and the daemon.
+#[derive(Args)]
+pub struct OnStack<T: Args> {
+    #[command(flatten)]
+    flags: T,
+    #[command(flatten)]
+    pub(super) choice: StackChoice,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+impl<T: Args> OnStack<T> {
+    pub(super) fn announced(self) -> anyhow::Result<Self> {
+        self.daemon.announce().and(Ok(self))
+    }
+
+    pub(super) async fn perform<R>(
+        self,
+        work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>,
+    ) -> anyhow::Result<R> {
+        let stack = self.choice.name()?;
+        let api = Api::signed_in(&self.daemon).await?;
+        let result = Box::pin(work(&api, &stack, self.flags)).await;
+        crate::suggest::near_names(&api, "/skep/stacks", result).await
     }
 }

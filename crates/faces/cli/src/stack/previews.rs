@@ -7,7 +7,7 @@ use skep_model::overview::{PreviewList, PreviewRow, Tone};
 use skep_model::stack::previews::{PreviewRules, PreviewSettings, name_of};
 use skep_model::text::nearest;
 
-use super::verbs::OnStack;
+use super::choice::OnStack;
 use super::{path, removal};
 use crate::api::Api;
 use crate::format::List;

@@ -14,9 +14,9 @@ use skep_model::stack::previews::{ALL, PreviewIdentity, split};
 use skep_model::stack::variables::{StackVariable, VariableChange, Variables, check_name};
 
 use super::change::Change;
+use super::choice::OnStack;
 use super::flags::WaitFlags;
 use super::path;
-use super::verbs::OnStack;
 use crate::api::{Api, refusal};
 use crate::complete;
 use crate::disk::Disk;

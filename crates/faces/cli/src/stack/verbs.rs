@@ -12,21 +12,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use self::lifecycle::{RestartFlags, Services, StartFlags, StopFlags};
-use super::choice::StackChoice;
+use super::choice::OnStack;
 use super::{lists, logs};
 use crate::api::Api;
-use crate::context::Daemon;
-
-/// A verb's own flags, with those that choose the stack and the daemon.
-#[derive(Args)]
-pub struct OnStack<T: Args> {
-    #[command(flatten)]
-    flags: T,
-    #[command(flatten)]
-    choice: StackChoice,
-    #[command(flatten)]
-    daemon: Daemon,
-}
 
 #[derive(Subcommand)]
 pub enum Verb {
@@ -93,25 +81,11 @@ impl Verb {
 }
 
 impl<T: Args> OnStack<T> {
-    pub(super) fn announced(self) -> anyhow::Result<Self> {
-        self.daemon.announce().and(Ok(self))
-    }
-
     async fn perform_awake<R>(self, work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>) -> anyhow::Result<R> {
         self.perform(async |api: &Api, stack: &str, flags| {
             Box::pin(lifecycle::wake(api, stack)).await?;
             work(api, stack, flags).await
         })
         .await
-    }
-
-    pub(super) async fn perform<R>(
-        self,
-        work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>,
-    ) -> anyhow::Result<R> {
-        let stack = self.choice.name()?;
-        let api = Api::signed_in(&self.daemon).await?;
-        let result = Box::pin(work(&api, &stack, self.flags)).await;
-        crate::suggest::near_names(&api, "/skep/stacks", result).await
     }
 }

@@ -11,7 +11,7 @@ use skep_model::stack::chores::RunRequest;
 use skep_model::stack::git::DeployOptions;
 use skep_translate::{MAX_BUNDLE_JSON_BYTES, ProjectRun};
 
-use super::deploy::{complete, decode_files};
+use super::deploy::{SERVICE, complete, decode_files};
 use crate::door::Door;
 use crate::error::Result;
 use crate::extract::{OwnJson, Params, Path, RawJson};
@@ -20,7 +20,6 @@ use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
 const GRACE: &str = "Seconds after which a task is killed, up to a day; by default its `stop_grace_period`.";
-pub(super) const SERVICE: &str = "A service's name in the Compose file; by default all. It may be repeated.";
 
 pub(super) fn routes() -> Vec<Route> {
     let manual = |text| doc(text).query("service", SERVICE).returns::<ChoreReply>();

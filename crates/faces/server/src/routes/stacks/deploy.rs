@@ -35,6 +35,7 @@ const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
 const WRITERS: &str = "With `1`, a failure also rolls back a service whose new image has run on its volumes.";
 const WITH_DATA: &str = "With `1`, the protected volumes return to the data of that revision. It needs an admin.";
 const LEAVE: &str = "A volume or a folder of a host whose data may go out of use. It may be repeated.";
+pub(super) const SERVICE: &str = "A service's name in the Compose file; by default all. It may be repeated.";
 pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -92,7 +93,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// Documents the parameters that [`options`] and [`read_choices`] read.
 pub(super) fn with_options(manual: Manual) -> Manual {
     manual
-        .query("service", super::chores::SERVICE)
+        .query("service", SERVICE)
         .query("no-deps", "With `1`, the services that the named ones depend on stay as they are.")
         .query("force-recreate", "With `1`, the services get new tasks even if nothing changes.")
         .query("scale", "`SERVICE=NUMBER`: replicas in place of the file's. It may be repeated.")
