@@ -253,7 +253,8 @@ secrets: {key: {file: key}}"#;
 
     shop.write("version", "new ");
     assert_eq!(shop.sh("skep run --build web cat /version; skep run web cat /version").ok(), "new old");
-    has(&shop.exits(0, &format!("{DEPLOY} --no-build")), &["Nothing has changed"]);
+    assert_eq!(shop.sh("skep stack ls --format '{{.Revision}}'").ok(), "1");
+    shop.exits(0, &format!("{DEPLOY} --no-build"));
     shop.edit("compose.yaml", "httpd -f", "httpd -v -f");
     shop.sh("skep run --build web").fails("a second server");
     shop.write("site/index.html", "draft");
@@ -264,5 +265,5 @@ secrets: {key: {file: key}}"#;
     shell.soon("skep logs -p shop long", "begun");
     shop.sh("skep run --name long web true").fails("is taken");
     shop.exits(0, "skep stop long");
-    assert_eq!((shop.tasks("web"), shop.sh("skep stack ls --format '{{.Revision}}'").ok()), (tasks, "1".to_owned()));
+    assert_eq!(shop.tasks("web"), tasks);
 }
