@@ -128,7 +128,7 @@ export function tabs(base, chosen, views) {
   const titles = Object.keys(views).filter((title) => views[title]);
   const current = titles.find((title) => title.toLowerCase() === chosen) ?? titles[0];
   const links = titles.map(
-    (it) => html`<a href="${base}/${it.toLowerCase()}" aria-current=${it === current && "page"}>${it}</a>`,
+    (it) => html`<a key=${it} href="${base}/${it.toLowerCase()}" aria-current=${it === current && "page"}>${it}</a>`,
   );
   return html`<nav class="row tabs" aria-label="Views">${links}</nav>${views[current]}`;
 }
