@@ -249,6 +249,7 @@ secrets: {key: {file: key}}"#;
     let tasks = shop.tasks("web");
     assert_eq!(shop.sh("skep run tool sh -c 'cat /run/secrets/key; wget -qO- web'").ok(), "key page");
     shop.sh("skep run report true").fails("depends on tool, which is not deployed");
+    has(&shop.exits(0, "skep run --profile tools web true"), &["--profile counts only with --build"]);
     shop.sh("skep run wbe true").fails("Did you mean web?");
 
     shop.write("version", "new ");

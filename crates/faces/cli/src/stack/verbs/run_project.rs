@@ -44,6 +44,9 @@ impl Folder<'_> {
     }
 
     pub(super) fn warn_of_unread_files(&self) -> anyhow::Result<()> {
+        if !self.profiles.is_empty() {
+            warn(&["the service runs as it is deployed: --profile counts only with --build".to_owned()]);
+        }
         if !self.choice.options()?.env_files.is_empty() {
             warn(&["the run has the deployed variables: only with --build does it get those of --env-file".to_owned()]);
         }
