@@ -188,7 +188,7 @@ impl<'a> Pins<'a> {
                 .filter(|name| !name.is_empty()),
         );
         let is_mixed = of_nodes.len() > 1;
-        // As with `--no-build`.
+        // A deploy with `--no-build` reuses the last build, and must keep its platforms.
         let keeps_last_build = last.is_some() && pinned.domain == crate::images::DOMAIN;
         let mut images = BTreeMap::new();
         match &wish.built {
