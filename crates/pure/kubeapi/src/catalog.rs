@@ -44,7 +44,8 @@ const STORAGE: GroupVersion = ("storage.k8s.io", "v1");
 
 const STATUS: &[&str] = &["status"];
 const SCALED: &[&str] = &["scale", "status"];
-const OF_PODS: &[&str] = &["attach", "eviction", "exec", "log", "portforward", "status"];
+const OF_PODS: &[&str] = &["attach", "eviction", "exec", "log", "portforward", "proxy", "status"];
+const PROXIED: &[&str] = &["proxy", "status"];
 
 const NO_OPERATORS: &str = "skep has no custom resources and runs no operators: routes, certificates, backups and \
                             metrics are built in, and a database runs as a StatefulSet";
@@ -72,14 +73,14 @@ pub static ALL: &[Resource] = &[
     namespaced(CORE, "endpoints", "Endpoints").short("ep"),
     namespaced(CORE, "events", "Event").short("ev"),
     global(CORE, "namespaces", "Namespace").short("ns").with(STATUS),
-    global(CORE, "nodes", "Node").short("no").with(STATUS),
+    global(CORE, "nodes", "Node").short("no").with(PROXIED),
     namespaced(CORE, "persistentvolumeclaims", "PersistentVolumeClaim").short("pvc").with(STATUS),
     global(CORE, "persistentvolumes", "PersistentVolume").short("pv").with(STATUS),
     namespaced(CORE, "pods", "Pod").short("po").with(OF_PODS).in_all(),
     namespaced(CORE, "replicationcontrollers", "ReplicationController").short("rc").with(SCALED).in_all(),
     namespaced(CORE, "secrets", "Secret"),
     namespaced(CORE, "serviceaccounts", "ServiceAccount").short("sa").with(&["token"]),
-    namespaced(CORE, "services", "Service").short("svc").with(STATUS).in_all(),
+    namespaced(CORE, "services", "Service").short("svc").with(PROXIED).in_all(),
     namespaced(APPS, "controllerrevisions", "ControllerRevision"),
     namespaced(APPS, "daemonsets", "DaemonSet").short("ds").with(STATUS).in_all(),
     namespaced(APPS, "deployments", "Deployment").short("deploy").with(SCALED).in_all(),

@@ -109,6 +109,8 @@ fn subresource_entry(resource: &Resource, name: &str) -> Value {
         "attach" => (Resource { kind: "PodAttachOptions", ..*resource }, &["create", "get"]),
         "exec" => (Resource { kind: "PodExecOptions", ..*resource }, &["create", "get"]),
         "portforward" => (Resource { kind: "PodPortForwardOptions", ..*resource }, &["create", "get"]),
+        "proxy" => (*resource, &["create", "delete", "get", "patch", "update"]),
+        "status" => (*resource, &["get", "patch", "update"]),
         _ => (*resource, &["get"]),
     };
     let mut entry = json!({
