@@ -58,6 +58,7 @@ impl Kind for Nodes {
             (true, closed) => closed,
         };
         let marks = NodeMarks {
+            resources: node.extended_resources().to_vec(),
             taints: taints(write, node, object)?,
             annotations: object["metadata"]["annotations"].text_map(),
         };

@@ -40,6 +40,15 @@ impl GenericStock {
         self.0.is_empty()
     }
 
+    /// The free amount of a kind. It is negative if more was taken than there is.
+    pub fn free(&self, kind: &str) -> i64 {
+        match self.0.get(kind) {
+            Some(Kind::Discrete(count)) => *count,
+            Some(Kind::Named(names)) => i64::try_from(names.len()).unwrap_or(i64::MAX),
+            None => 0,
+        }
+    }
+
     fn give_back(&mut self, resources: &[GenericResource]) {
         for resource in resources {
             match resource {

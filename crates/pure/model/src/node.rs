@@ -45,6 +45,9 @@ pub struct NodeSpec {
 pub struct NodeMarks {
     pub taints: Vec<Taint>,
     pub annotations: Labels,
+    /// The extended resources that an admin has given it. They count like the generic ones of its host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<GenericResource>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use crate::constraint::STANDS_IN_LABEL;
+use crate::generic::GenericResource;
 use crate::node::{Node, Role, normal_architecture};
 use crate::scheduling::{NODE_NAME_KEY, NodeChoice, Scheduling, Taint, TaintEffect};
 use crate::selector::Selector;
@@ -70,6 +71,10 @@ impl Node {
 
     pub fn taints(&self) -> &[Taint] {
         self.spec.marks.as_ref().map_or(&[], |marks| &marks.taints)
+    }
+
+    pub fn extended_resources(&self) -> &[GenericResource] {
+        self.spec.marks.as_ref().map_or(&[], |marks| &marks.resources)
     }
 }
 

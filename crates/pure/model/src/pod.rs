@@ -13,7 +13,7 @@ mod workloads;
 use std::time::Duration;
 
 pub use self::check::{MAX_CONTAINERS, check};
-pub use self::workloads::{JOB_NAME_LABELS, NAME_SUFFIX_LENGTH};
+pub use self::workloads::{JOB_INDEX_LABEL, JOB_NAME_LABELS, JOB_UID_LABELS, NAME_SUFFIX_LENGTH};
 use crate::STACK_LABEL;
 use crate::lifecycle::{ContainerRole, Lifecycle};
 use crate::pod_setup::PodSetup;

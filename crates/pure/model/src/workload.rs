@@ -1,5 +1,6 @@
 //! Services that Kubernetes objects are compiled to: the rules that Docker's specs lack, and their state.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,50 @@ pub struct Workload {
     pub rules: WorkloadRules,
     /// The present labels of a pod that a user made. They are not in its template, because they replace no task.
     pub pod_labels: Option<Labels>,
+    /// `None` until the object is deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remains: Option<Remains>,
+    /// The uid of the deleted object that made the service. Templates go on naming it, so that they replace no pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_uid: Option<String>,
+    /// The names of users' pods that count as replicas. Each has its own service, so this one's mode leaves them out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adopted_pods: Vec<String>,
+    /// The first rule that matches a job's failed pod decides what the failure means.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failure_rules: Vec<FailureRule>,
+}
+
+/// The part of a workload that outlives its object. A new object of the same name takes the service over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Remains {
+    /// A Deployment's ReplicaSets or a CronJob's Jobs, which still replace their pods.
+    Controllers,
+    /// All pods. None is replaced.
+    Pods,
+    /// The pods that had left the workload before. The others stop.
+    ReleasedPods,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureRule {
+    pub cause: FailureCause,
+    pub effect: FailureEffect,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureCause {
+    /// The named container, or any, has failed with one of these codes. With `is_negated` it has failed with another.
+    Exit { container: Option<String>, codes: Vec<i64>, is_negated: bool },
+    /// The pod was stopped, or has lost its node.
+    Disruption,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureEffect {
+    Count,
+    Ignore,
+    FailJob,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +117,9 @@ pub struct JobRules {
     pub is_suspended: bool,
     /// True if the pods share one queue of work: after the first success no pod is started.
     pub is_work_queue: bool,
+    /// True if each pod is told its slot, as the index of its part of the work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_indexed: bool,
     /// Time after its end at which the job is deleted.
     pub time_to_live: Option<Duration>,
     /// The remaining fields concern the runs of a schedule.
@@ -121,6 +169,12 @@ pub struct WorkloadProgress {
     pub settled_version: Option<u64>,
     /// Number of pods that the rollout has left on the settled template. One that is lost gets that template again.
     pub settled_pods: u64,
+    /// The replicas and the surge of which `settled_pods` is a share, while it is not zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout_size: Option<u64>,
+    /// True once a taint or a priority has stopped a pod that a user made. It is deleted, and not replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_evicted: bool,
     pub phase: RolloutPhase,
     pub phase_since: Timestamp,
     /// Pods that were ready by this time have been ready for long enough. So readers need no clock.
@@ -152,6 +206,9 @@ pub struct JobRecord {
     pub outcome: Option<JobOutcome>,
     /// Set when it has an outcome and all its pods have ended.
     pub ended_at: Option<Timestamp>,
+    /// The time of a run's deletion in the foreground. Such a run is shown until its pods have ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +218,8 @@ pub enum JobOutcome {
     TooLate,
     /// A user has deleted this run of a schedule.
     Deleted,
+    /// A pod has matched a rule with [`FailureEffect::FailJob`].
+    FailedByRule,
 }
 
 impl JobOutcome {
@@ -171,6 +230,7 @@ impl JobOutcome {
             Self::TooManyFailures => "its pods failed more often than its backoffLimit allows",
             Self::TooLate => "it ran for longer than its activeDeadlineSeconds",
             Self::Deleted => "its Job was deleted",
+            Self::FailedByRule => "a pod matched a rule of its podFailurePolicy",
         }
     }
 }
@@ -181,6 +241,16 @@ impl JobOutcome {
 pub struct PodEdit {
     pub labels: Labels,
     pub annotations: Labels,
+    /// True while the workload's selector does not match the labels. The pod runs on, and another takes its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
+}
+
+/// The owners of a document that can vanish without a write, such as a pod. The leader's sweep looks for them. The
+/// resource is named like the document.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedOwners {
+    pub by_uid: BTreeMap<String, ObjectName>,
 }
 
 /// The templates that a workload has had, the present one last. The resource is named like the workload's document.

@@ -50,6 +50,7 @@ fn of_workload(view: &View, scope: Scope<'_>, service: &Service) -> Option<Vec<V
             JobOutcome::Complete => Some(subject.normal("Completed", at, "Job completed")),
             JobOutcome::TooManyFailures => Some(failed("BackoffLimitExceeded")),
             JobOutcome::TooLate => Some(failed("DeadlineExceeded")),
+            JobOutcome::FailedByRule => Some(failed("PodFailurePolicy")),
             JobOutcome::Deleted => None,
         });
     }

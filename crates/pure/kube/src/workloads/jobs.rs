@@ -157,7 +157,10 @@ fn status_of_dockers(tally: &PodCounts<'_>, object: &Value) -> Value {
     };
     let ended_at = tasks().map(|task| task.status.at).max();
     let started_at = Some(run.last_execution);
-    runs::status(tally, &JobRecord { iteration: run.iteration, started_at, succeeded, failed, outcome, ended_at })
+    runs::status(
+        tally,
+        &JobRecord { iteration: run.iteration, started_at, succeeded, failed, outcome, ended_at, deleted_at: None },
+    )
 }
 
 /// The finished Jobs that have a time to live, each with the time of its deletion.

@@ -104,7 +104,11 @@ impl Kind for Pods {
         if metadata.to_string().len() > MAX_EDIT_BYTES {
             return Err(write.invalid("metadata", format!("it is larger than {} KiB", MAX_EDIT_BYTES >> 10)));
         }
-        let edit = PodEdit { labels: metadata["labels"].text_map(), annotations: metadata["annotations"].text_map() };
+        let edit = PodEdit {
+            labels: metadata["labels"].text_map(),
+            annotations: metadata["annotations"].text_map(),
+            is_released: false,
+        };
         if task.first_pod_labels().iter().any(|(key, value)| edit.labels.get(key) != Some(value)) {
             write.warn("the pod stays in its workload whatever its labels are, so no other pod takes its place");
         }

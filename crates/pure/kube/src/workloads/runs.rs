@@ -37,6 +37,7 @@ pub(super) fn status(tally: &PodCounts<'_>, job: &JobRecord) -> Value {
         JobOutcome::Complete => (["SuccessCriteriaMet", "Complete"], "CompletionsReached"),
         JobOutcome::TooManyFailures => (["FailureTarget", "Failed"], "BackoffLimitExceeded"),
         JobOutcome::TooLate => (["FailureTarget", "Failed"], "DeadlineExceeded"),
+        JobOutcome::FailedByRule => (["FailureTarget", "Failed"], "PodFailurePolicy"),
         JobOutcome::Deleted => (["FailureTarget", "Failed"], "Deleted"),
     };
     status["conditions"] = Value::from_iter(kinds.map(|kind| condition(kind, "True", reason, outcome.reason(), end)));

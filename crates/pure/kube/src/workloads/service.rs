@@ -57,7 +57,8 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, shape: Shape) -> Re
     spec.task.force_update =
         names::service_of(write.view, &write.name).map_or(0, |present| present.spec.task.force_update);
     let pod_labels = (write.name.resource == "pods").then(|| object["metadata"]["labels"].text_map());
-    spec.workload = Some(Box::new(Workload { object: write.name.clone(), rules: shape.rules, pod_labels }));
+    spec.workload =
+        Some(Box::new(Workload { object: write.name.clone(), rules: shape.rules, pod_labels, ..Workload::default() }));
     spec.labels.insert(STACK_LABEL.to_owned(), write.name.namespace.clone());
     if storage::are_for_many(write, &spec.task) {
         spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
