@@ -27,6 +27,11 @@ impl FromIterator<(String, Vec<u8>)> for DataSet {
 }
 
 impl DataSet {
+    /// Returns an entry that is text and not empty.
+    pub fn text(&self, key: &str) -> Option<&str> {
+        str::from_utf8(&self.entries.get(key)?.0).ok().filter(|text| !text.is_empty())
+    }
+
     /// Returns the entry of an image pull secret that fits the image best, as JSON.
     pub fn credentials_for(&self, image: &str) -> Option<SecretBytes> {
         let parsed = |key: &str| serde_json::from_slice::<Value>(&self.entries.get(key)?.0).ok();

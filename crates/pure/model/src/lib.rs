@@ -63,6 +63,7 @@ pub mod alerts;
 pub mod automation;
 pub mod backup;
 pub mod certificate;
+pub mod certificate_request;
 pub mod data_set;
 mod job_state;
 pub mod kubernetes;

@@ -1,6 +1,7 @@
 //! The routes of one Ingress, HTTPRoute, TCPRoute or VirtualService of the Kubernetes API.
 //!
 //! Conditions are typed and never pass the parser of rules, so no path or header value can change a rule's meaning.
+//! Traefik's kinds have rules of their own, and become [`RouteSet::definitions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,6 +29,32 @@ pub struct RouteSet {
     pub is_ordered: bool,
     /// A Service's ports, on which the proxy takes the calls of pods. Each is an entry point, named by its address.
     pub listeners: BTreeSet<SocketAddrV4>,
+    /// Options as in the proxy's settings, such as `http.routers.NAME.rule`. Their provider is `kubernetescrd`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub definitions: Labels,
+    /// The Services that the definitions call, by a server's option `backend` or by the host of a URL.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub called: BTreeMap<String, RouteBackend>,
+    /// The Secrets that the definitions read as files, by the name of their data set.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub files: BTreeSet<(SecretFile, String)>,
+    /// The one of `certificates` that also serves the names without a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_certificate: Option<String>,
+}
+
+/// The part of a Secret that a definition reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SecretFile {
+    Users,
+    Authorities,
+}
+
+/// The external name and the ports that an admin has given to a Service. The resource is named `NAMESPACE/NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApprovedName {
+    pub host: String,
+    pub ports: BTreeMap<String, u16>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +75,15 @@ pub struct HostRoute {
     pub response_millis: Option<u64>,
     /// Options of a cookie that keeps a client with its pod, as in labels below `sticky.cookie`.
     pub sticky_cookie: Labels,
+    /// A text with nginx's variables. Requests for which it has the same value go to the same pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hash_by: Option<String>,
+    /// Replaces the priority that the host and the path give.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i64>,
+    /// The name of its TLS options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_options: Option<String>,
 }
 
 /// A host on an entry point of the proxy.
@@ -123,7 +159,12 @@ pub enum RouteFilter {
         service: Option<RouteBackend>,
         sign_in_url: String,
         response_headers: String,
+        /// `url` has nginx's variables.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_variables: bool,
     },
+    /// Refuses the clients in these networks, which commas separate.
+    DenyList(String),
     MaxBodyBytes(u64),
     RequestHeaders(HeaderEdits),
     ResponseHeaders(HeaderEdits),
@@ -211,6 +252,9 @@ pub struct RouteBackend {
     /// Narrows it to the pods that a DestinationRule has under this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subset: Option<String>,
+    /// The server outside the swarm that the Service stands for. The leader sets it, with a number in `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_host: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -225,6 +269,12 @@ pub enum BackendProtocol {
 }
 
 impl RouteSet {
+    /// Whether the object takes requests. A middleware alone takes none.
+    pub fn has_routers(&self) -> bool {
+        let is_of_router = |key: &String| key.starts_with("http.routers.") || key.starts_with("tcp.routers.");
+        !self.routes.is_empty() || self.definitions.keys().any(is_of_router)
+    }
+
     pub fn filters(&self) -> impl Iterator<Item = &RouteFilter> {
         self.routes.iter().flat_map(|route| &route.filters)
     }
@@ -236,8 +286,39 @@ impl RouteSet {
             RouteFilter::ExternalAuth { service, .. } => service.as_ref(),
             _ => None,
         });
-        shares.map(|share| &share.backend).chain(asked).collect()
+        shares.map(|share| &share.backend).chain(asked).chain(self.called.values()).collect()
     }
+
+    pub fn backends_mut(&mut self) -> Vec<&mut RouteBackend> {
+        let mut backends = Vec::from_iter(self.called.values_mut());
+        for route in &mut self.routes {
+            backends.extend(route.backends.iter_mut().chain(&mut route.mirrors).map(|share| &mut share.backend));
+            for filter in &mut route.filters {
+                if let RouteFilter::ExternalAuth { service, .. } = filter {
+                    backends.extend(service);
+                }
+            }
+        }
+        backends
+    }
+}
+
+impl SecretFile {
+    /// The name among the proxy's files of this part of a data set.
+    pub fn name(self, data_set: &str) -> String {
+        let part = match self {
+            Self::Users => "users",
+            Self::Authorities => "authorities",
+        };
+        format!("{}:{part}", password_file(data_set))
+    }
+}
+
+/// Returns `NAMESPACE/NAME` for a host name such as `web.shop.svc.cluster.local` or `web.shop.svc`.
+pub fn service_of_host(host: &str) -> Option<String> {
+    let short = host.trim_end_matches('.').trim_end_matches(".cluster.local").strip_suffix(".svc")?;
+    let (name, namespace) = short.split_once('.')?;
+    Some(format!("{namespace}/{name}"))
 }
 
 /// The name among the proxy's files of the password file in a data set. No secret of Docker can have it.

@@ -15,6 +15,7 @@ fn guards(router: &Router) -> impl Iterator<Item = &Arc<Middleware>> {
             Middleware::BasicAuth(_)
                 | Middleware::DigestAuth(_)
                 | Middleware::ForwardAuth(_)
+                | Middleware::DenyList(_)
                 | Middleware::AllowList { .. }
         )
     })

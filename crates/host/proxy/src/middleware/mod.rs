@@ -160,6 +160,9 @@ async fn on_request<'a>(
             let is_listed = address.is_some_and(|address| networks.iter().any(|network| network.contains(&address)));
             refuse_unless(is_listed, *refusal)?;
         }
+        Middleware::DenyList(networks) => {
+            refuse_unless(!networks.iter().any(|network| network.contains(&peer)), StatusCode::FORBIDDEN)?;
+        }
         Middleware::RateLimit(rate, source) => {
             let admitted = state.with(|MiddlewareState { buckets, hasher, .. }| {
                 rate.admit(buckets, source.key(&head.headers, peer, hasher), monotonic())

@@ -239,6 +239,7 @@ impl Reader {
         let form = format!("a URL with no variables but ${}", SIGN_IN_VARIABLES.join(", $"));
         Ok(Some(RouteFilter::ExternalAuth {
             service: service_in(&url),
+            has_variables: url.contains('$'),
             url,
             sign_in_url: self.parsed("auth-signin", &form, sign_in_url)?.unwrap_or_default(),
             response_headers: self.text_or("auth-response-headers", ""),
@@ -328,5 +329,5 @@ fn service_in(url: &str) -> Option<RouteBackend> {
     let short = host.trim_end_matches('.').trim_end_matches(".cluster.local").strip_suffix(".svc")?;
     let (name, namespace) = short.split_once('.')?;
     let port = port.unwrap_or(if scheme == "https" { "443" } else { "80" });
-    Some(RouteBackend { service: format!("{namespace}/{name}"), port: port.to_owned(), subset: None })
+    Some(RouteBackend { service: format!("{namespace}/{name}"), port: port.to_owned(), ..RouteBackend::default() })
 }

@@ -232,7 +232,11 @@ fn entrances(host: &str, annotated: &Annotated) -> BTreeSet<Entrance> {
 fn share(namespace: &str, service: &Value) -> RouteShare {
     let port = service["port"]["name"].as_str().map_or_else(|| service["port"]["number"].to_string(), str::to_owned);
     RouteShare {
-        backend: RouteBackend { service: format!("{namespace}/{}", service["name"].text()), port, subset: None },
+        backend: RouteBackend {
+            service: format!("{namespace}/{}", service["name"].text()),
+            port,
+            ..RouteBackend::default()
+        },
         weight: 1,
     }
 }

@@ -81,7 +81,11 @@ impl Rules<'_> {
     fn share(&self, reference: &Field<'_>, weight: u32) -> Result<Option<RouteShare>, Status> {
         let service = target("services", reference.reference()?, self.route);
         let port = reference.get("port").port()?.to_string();
-        let backend = RouteBackend { service: format!("{}/{}", service.namespace, service.name), port, subset: None };
+        let backend = RouteBackend {
+            service: format!("{}/{}", service.namespace, service.name),
+            port,
+            ..RouteBackend::default()
+        };
         let is_allowed = grants::refusal(self.objects, self.route, "Service", &service).is_none();
         Ok(is_allowed.then_some(RouteShare { backend, weight }))
     }

@@ -43,10 +43,13 @@ impl<'a> Compiler<'a> {
                         options([("usersfile", &file), ("realm", realm), ("removeheader", &true.to_string())]),
                     )?
                 }
-                RouteFilter::ExternalAuth { url, service, sign_in_url, response_headers } => {
+                RouteFilter::ExternalAuth { url, service, sign_in_url, response_headers, .. } => {
                     let values =
                         [("address", url), ("authsigninurl", sign_in_url), ("authresponseheaders", response_headers)];
                     self.external_auth(owner, options(values), service.as_ref())?
+                }
+                RouteFilter::DenyList(ranges) => {
+                    Middleware::DenyList(options([("ranges", ranges)]).networks("ranges")?)
                 }
                 RouteFilter::Attempts(attempts) => Middleware::Attempts(Box::new(attempts.clone())),
                 &RouteFilter::Delay { millis, per_million } => {

@@ -46,6 +46,7 @@ pub enum Middleware {
         client: ClientAddress,
         refusal: StatusCode,
     },
+    DenyList(Vec<IpNet>),
     RateLimit(Rate, Source),
     InFlightLimit(u32, Source),
     Compress(Compress),

@@ -131,6 +131,7 @@ fn backend(destination: &Field<'_>, namespace: &str) -> Result<RouteBackend, Sta
         service: reach::service(&destination.get("host"), namespace)?,
         port: port.map(|port| port.to_string()).unwrap_or_default(),
         subset: destination.get("subset").optional(Field::name)?,
+        external_host: None,
     })
 }
 
