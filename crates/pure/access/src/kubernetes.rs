@@ -2,6 +2,7 @@
 //!
 //! This is the first of two checks. The door then judges what a write was compiled to, as it does for an operator.
 
+mod roles;
 mod rules;
 mod tokens;
 mod user;
@@ -12,7 +13,8 @@ use skep_model::kubernetes::rbac::{AccessRule, RoleBinding};
 use skep_model::task::Task;
 use skep_store::View;
 
-pub use self::rules::{Action, BUILT_IN_ROLES, rules_of_role};
+pub use self::roles::{AGGREGATE_TO, BUILT_IN_ROLES, rules_of_role};
+pub use self::rules::{Action, is_about_urls, rule_about_urls};
 pub use self::tokens::{account_of_token, pod_token, requested_token};
 pub use self::user::User;
 
@@ -21,9 +23,9 @@ const MAX_GRANTED_ACTIONS: usize = 10_000;
 
 /// Returns the user's rules in a namespace, or with an empty one those for the whole cluster.
 pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
-    let mut found = rules::of_everybody();
+    let mut found = roles::of_everybody();
     if let User::Person { role, .. } = user {
-        found.extend(rules::of_skep_role(role, namespace));
+        found.extend(roles::of_skep_role(view, role, namespace));
     }
     let (name, groups) = (user.name(), user.groups());
     for binding in view.all::<RoleBinding>().map(|stored| stored.spec) {
@@ -41,6 +43,14 @@ pub fn authorize(view: &View, user: &User, action: &Action) -> Result<(), String
         return Ok(());
     }
     Err(format!("User {:?} cannot {action}", user.name()))
+}
+
+/// Decides about a path that names no resource, such as `/metrics`.
+pub fn authorize_url(view: &View, user: &User, verb: &str, path: &str) -> Result<(), String> {
+    if rules_of(view, user, "").iter().any(|rule| rules::allows_url(rule, verb, path)) {
+        return Ok(());
+    }
+    Err(format!("User {:?} cannot {verb} path {path:?}", user.name()))
 }
 
 /// The role with which the door judges a write that [`authorize`] has allowed.
@@ -66,15 +76,23 @@ pub fn may_enter(view: &View, user: &User, namespace: &str, task: &Task) -> Resu
 /// Checks that the user grants only what they have.
 pub(crate) fn may_grant(view: &View, user: &User, namespace: &str, granted: &[AccessRule]) -> Result<(), String> {
     let held = rules_of(view, user, namespace);
-    let mut actions = granted.iter().flat_map(|rule| rules::actions_of(rule, namespace));
+    let not_held = |what: String| {
+        format!("user {:?} is attempting to grant RBAC permissions not currently held: {what}", user.name())
+    };
+    let mut actions =
+        granted.iter().filter(|rule| !held.contains(rule)).flat_map(|rule| rules::actions_of(rule, namespace));
     let is_missing = |action: &Action| !held.iter().any(|rule| action.is_allowed_by(rule));
     if let Some(action) = actions.by_ref().take(MAX_GRANTED_ACTIONS).find(is_missing) {
-        return Err(format!(
-            "user {:?} is attempting to grant RBAC permissions not currently held: {action}",
-            user.name()
-        ));
+        return Err(not_held(action.to_string()));
     }
-    actions
-        .next()
-        .map_or(Ok(()), |_| Err(format!("only an admin may grant more than {MAX_GRANTED_ACTIONS} permissions")))
+    // A binding in a namespace gives no URLs.
+    let mut urls = granted.iter().filter(|rule| namespace.is_empty() && is_about_urls(rule)).flat_map(rules::urls_of);
+    let is_missing = |(verb, path): &(&str, &str)| !held.iter().any(|rule| rules::allows_url(rule, verb, path));
+    if let Some((verb, path)) = urls.by_ref().take(MAX_GRANTED_ACTIONS).find(is_missing) {
+        return Err(not_held(format!("{verb} path {path:?}")));
+    }
+    if actions.next().is_some() || urls.next().is_some() {
+        return Err(format!("only an admin may grant more than {MAX_GRANTED_ACTIONS} permissions"));
+    }
+    Ok(())
 }

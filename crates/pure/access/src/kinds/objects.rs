@@ -1,8 +1,8 @@
 //! Admits a write through the Kubernetes API. A namespace counts as a stack, so its services get an operator's checks.
 
 use skep_model::access::Role;
-use skep_model::kubernetes::rbac::{RoleBinding, RuleSet};
-use skep_model::kubernetes::{ObjectName, WriteCount};
+use skep_model::kubernetes::rbac::{AccessRule, RoleBinding, RuleSet};
+use skep_model::kubernetes::{Document, ObjectName, WriteCount};
 use skep_model::resource::{ONLY, Resource, ResourceKey};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::Stack;
@@ -116,9 +116,21 @@ fn judge_grant(view: &View, write: &ObjectWrite, resource: &Resource) -> Verdict
         (_, Some(binding)) => {
             rules_of_role(view, &binding.spec.role).ok_or("the role does not exist: create it before its binding")?
         }
-        (None, None) => return Ok(()),
+        (None, None) => match relabelled_role(view, resource) {
+            Some(rules) => rules,
+            None => return Ok(()),
+        },
     };
     may_grant(view, &write.user, &write.action.namespace, &granted)
+}
+
+/// Returns the rules of a ClusterRole whose labels change. By its labels, other roles take in these rules.
+fn relabelled_role(view: &View, resource: &Resource) -> Option<Vec<AccessRule>> {
+    let role = resource.of_kind::<Document>().filter(|document| document.name.starts_with("clusterroles/"))?;
+    if view.get::<Document>(role.name)?.spec.labels == role.spec.labels {
+        return None;
+    }
+    rules_of_role(view, role.name)
 }
 
 fn put_service(

@@ -1,30 +1,10 @@
-//! Matches actions with rules, and has the rules of the built-in roles.
+//! Matches actions and URLs with rules.
 
 use std::fmt;
 
-use skep_model::access::Role;
-use skep_model::kubernetes::rbac::{AccessRule, RuleSet};
-use skep_store::View;
+use skep_model::kubernetes::rbac::AccessRule;
 
-/// The ClusterRoles that exist without a document.
-pub const BUILT_IN_ROLES: [&str; 4] = ["admin", "cluster-admin", "edit", "view"];
-
-const ANY: &str = "*";
-const READ: &str = "get list watch";
-const READ_AND_WRITE: &str = "get list watch create update patch delete deletecollection";
-const APPLICATIONS: &str = "configmaps controllerrevisions cronjobs daemonsets deployments deployments/scale endpoints \
-    endpointslices events gateways horizontalpodautoscalers httproutes ingresses jobs leases networkpolicies \
-    persistentvolumeclaims poddisruptionbudgets pods pods/log referencegrants replicasets replicasets/scale \
-    replicationcontrollers replicationcontrollers/scale serviceaccounts services statefulsets statefulsets/scale tcproutes";
-const ISTIO: &str = "authorizationpolicies destinationrules peerauthentications virtualservices";
-const ONLY_READ: &str = "cronjobs/status daemonsets/status deployments/status horizontalpodautoscalers/status \
-    ingresses/status jobs/status limitranges namespaces persistentvolumeclaims/status pods/status replicasets/status \
-    resourcequotas services/status statefulsets/status";
-/// Reading these is as good as writing. A shell begins with a GET, too.
-const CONFIDENTIAL: &str = "secrets pods/attach pods/eviction pods/exec pods/portforward serviceaccounts/token";
-const RIGHTS: &str = "roles rolebindings";
-const CLUSTER: &str = "clusterrolebindings clusterroles customresourcedefinitions gatewayclasses ingressclasses nodes \
-    persistentvolumes priorityclasses storageclasses";
+pub(super) const ANY: &str = "*";
 
 /// The verb and the target of a request. An empty `namespace` or `name` means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +28,6 @@ impl Action {
     }
 
     pub(super) fn is_allowed_by(&self, rule: &AccessRule) -> bool {
-        let has = |listed: &[String], wanted: &str| listed.iter().any(|word| word == wanted || word == ANY);
         let has_subresource = !self.subresource.is_empty() && has(&rule.resources, &format!("*/{}", self.subresource));
         let has_resource = has_subresource || has(&rule.resources, &self.path());
         let has_name = rule.names.is_empty() || (!self.name.is_empty() && rule.names.contains(&self.name));
@@ -66,52 +45,23 @@ impl fmt::Display for Action {
     }
 }
 
-fn rule(verbs: &str, resources: &str) -> AccessRule {
-    let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-    AccessRule { verbs: words(verbs), groups: words(ANY), resources: words(resources), names: Vec::new() }
+fn has(listed: &[String], wanted: &str) -> bool {
+    listed.iter().any(|word| word == wanted || word == ANY)
 }
 
-fn built_in(name: &str) -> Vec<AccessRule> {
-    match name {
-        "cluster-admin" => vec![rule(ANY, ANY)],
-        "admin" => [built_in("edit"), vec![rule(READ_AND_WRITE, RIGHTS)]].concat(),
-        "edit" => vec![
-            rule(READ_AND_WRITE, APPLICATIONS),
-            rule(READ_AND_WRITE, ISTIO),
-            rule(READ_AND_WRITE, CONFIDENTIAL),
-            rule(READ, ONLY_READ),
-        ],
-        "view" => vec![rule(READ, APPLICATIONS), rule(READ, ISTIO), rule(READ, ONLY_READ)],
-        _ => Vec::new(),
-    }
+/// Makes a rule about paths such as `/metrics`. It has no groups, so it matches no action in any release.
+pub fn rule_about_urls(verbs: Vec<String>, paths: Vec<String>) -> AccessRule {
+    AccessRule { verbs, resources: paths, ..AccessRule::default() }
 }
 
-/// Finds a role by the name of its document, such as `clusterroles//view`.
-pub fn rules_of_role(view: &View, role: &str) -> Option<Vec<AccessRule>> {
-    match role.strip_prefix("clusterroles//").filter(|name| BUILT_IN_ROLES.contains(name)) {
-        Some(name) => Some(built_in(name)),
-        None => view.get::<RuleSet>(role).map(|stored| stored.spec.0.clone()),
-    }
+pub fn is_about_urls(rule: &AccessRule) -> bool {
+    rule.groups.is_empty()
 }
 
-pub(super) fn of_everybody() -> Vec<AccessRule> {
-    vec![rule("create", "selfsubjectaccessreviews selfsubjectreviews selfsubjectrulesreviews")]
-}
-
-pub(super) fn of_skep_role(role: &Role, namespace: &str) -> Vec<AccessRule> {
-    let mut rules = [built_in("view"), vec![rule(READ, RIGHTS), rule(READ, CLUSTER)]].concat();
-    match role {
-        Role::Admin => return built_in("cluster-admin"),
-        Role::ReadOnly => {}
-        Role::Operator(stacks) => {
-            // The URL of a new namespace has no name, so the door checks which one it is.
-            rules.push(rule("create", "namespaces"));
-            let names = Vec::from_iter(stacks.iter().cloned());
-            rules.push(AccessRule { names, ..rule("update patch delete", "namespaces") });
-            rules.extend(stacks.contains(namespace).then(|| built_in("admin")).into_iter().flatten());
-        }
-    }
-    rules
+pub(super) fn allows_url(rule: &AccessRule, verb: &str, path: &str) -> bool {
+    let covers =
+        |listed: &String| listed == path || listed.strip_suffix(ANY).is_some_and(|start| path.starts_with(start));
+    allows_everything(rule) || (is_about_urls(rule) && has(&rule.verbs, verb) && rule.resources.iter().any(covers))
 }
 
 pub(super) fn allows_everything(rule: &AccessRule) -> bool {
@@ -137,4 +87,9 @@ pub(super) fn actions_of<'a>(rule: &'a AccessRule, namespace: &'a str) -> impl I
             name,
         })
     })
+}
+
+/// Lists the pairs of verb and path that a rule about URLs allows.
+pub(super) fn urls_of(rule: &AccessRule) -> impl Iterator<Item = (&str, &str)> {
+    rule.verbs.iter().flat_map(|verb| rule.resources.iter().map(|path| (verb.as_str(), path.as_str())))
 }

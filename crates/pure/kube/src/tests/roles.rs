@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skep_access::kubernetes::{Action, User, account_of_token, authorize, may_enter, pod_token};
+use skep_access::kubernetes::{Action, User, account_of_token, authorize, authorize_url, may_enter, pod_token};
 use skep_access::{Caller, Intent};
 use skep_model::service::ServiceSpec;
 
@@ -40,13 +40,14 @@ fn binding(kind: &str, role: &str) -> String {
     binding.to_string()
 }
 
-/// `wish` is `VERB RESOURCE[/SUBRESOURCE] [NAMESPACE [NAME]]`.
+/// `wish` is `VERB RESOURCE[.GROUP][/SUBRESOURCE] [NAMESPACE [NAME]]`.
 fn may(cluster: &Cluster, wish: &str) -> bool {
     let [verb, path, namespace, name] = [0, 1, 2, 3].map(|index| wish.split(' ').nth(index).unwrap_or("").to_owned());
     let (resource, subresource) = path.split_once('/').unwrap_or((&path, ""));
+    let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
     let action = Action {
         verb,
-        group: String::new(),
+        group: group.into(),
         resource: resource.into(),
         subresource: subresource.into(),
         namespace,
@@ -66,6 +67,9 @@ fn a_viewer_reads_no_secret_and_opens_no_shell() {
         "get secrets shop key",
         "watch secrets",
         "get pods/exec shop web",
+        "get pods/proxy shop web",
+        "get services/proxy shop web",
+        "get nodes/proxy",
         "create pods shop",
         "get secrets/status shop key",
     ] {
@@ -206,4 +210,98 @@ fn a_token_ends_with_its_pod_its_time_or_its_account() {
     cluster.apply(&plain("ServiceAccount", "shop", "robot")).unwrap();
     cluster.settle();
     assert_eq!([holder(&cluster, &of_pod), holder(&cluster, requested)], [None, None]);
+}
+
+/// `rest` has further members in YAML.
+fn cluster_role(name: &str, labels: &str, rest: &str) -> String {
+    format!("apiVersion: {RBAC}/v1\nkind: ClusterRole\nmetadata: {{name: {name}, labels: {{{labels}}}}}\n{rest}")
+}
+
+fn bind_everywhere(cluster: &mut Cluster, role: &str) {
+    let binding = json!({
+        "metadata": {"name": role},
+        "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": role},
+        "subjects": [{"kind": "ServiceAccount", "namespace": "shop", "name": "robot"}],
+    });
+    cluster.send("clusterrolebindings", "", "", Verb::Create(binding)).unwrap();
+}
+
+const READS_SECRETS: &str = "rules: [{apiGroups: [''], resources: [secrets], verbs: [get]}]";
+const READS_METRICS: &str = "rules: [{nonResourceURLs: [/metrics], verbs: [get]}]";
+const TAKES_PARTS: &str = "aggregationRule: {clusterRoleSelectors: [{matchLabels: {part: a}}]}";
+const TO_VIEW: &str = "rbac.authorization.k8s.io/aggregate-to-view: 'true'";
+
+#[test]
+fn an_operator_writes_the_kinds_of_an_application_but_not_its_limits() {
+    let cluster = as_operator_of_shop();
+    for kind in
+        ["events.events.k8s.io", "podtemplates", "issuers.cert-manager.io", "middlewares.traefik.io", "pods/proxy"]
+    {
+        assert!(
+            may(&cluster, &format!("create {kind} shop")) && !may(&cluster, &format!("create {kind} bank")),
+            "{kind}"
+        );
+    }
+    for wish in ["update resourcequotas shop", "delete limitranges shop", "create clusterissuers.cert-manager.io"] {
+        assert!(!may(&cluster, wish), "{wish}");
+    }
+}
+
+#[test]
+fn only_a_binding_in_the_whole_cluster_gives_a_url() {
+    let mut cluster = as_operator_of_shop();
+    cluster.act_as("admin");
+    cluster.apply(&cluster_role("scraper", "", READS_METRICS)).unwrap();
+    cluster.apply(&binding("ClusterRole", "scraper")).unwrap();
+    authorize_url(cluster.view(), &robot(), "get", "/metrics").unwrap_err();
+    bind_everywhere(&mut cluster, "scraper");
+    authorize_url(cluster.view(), &robot(), "get", "/metrics").unwrap();
+    authorize_url(cluster.view(), &robot(), "get", "/metrics/more").unwrap_err();
+}
+
+#[test]
+fn aggregates_follow_their_parts_also_in_a_circle() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&cluster_role("first", "part: a", TAKES_PARTS)).unwrap();
+    cluster.apply(&cluster_role("second", &format!("part: a, {TO_VIEW}"), TAKES_PARTS)).unwrap();
+    cluster.apply(&cluster_role("secrets", "part: a", READS_SECRETS)).unwrap();
+    bind_everywhere(&mut cluster, "view");
+    assert_eq!(cluster.get("clusterroles", "", "first").unwrap()["rules"][0]["resources"], json!(["secrets"]));
+    cluster.user = robot();
+    assert!(may(&cluster, "get secrets shop key"));
+    cluster.act_as("read-only");
+    assert!(!may(&cluster, "get secrets shop key"));
+
+    cluster.act_as("admin");
+    cluster.delete("clusterroles", "", "secrets").unwrap();
+    cluster.user = robot();
+    assert!(!may(&cluster, "get secrets shop key"));
+}
+
+#[test]
+fn a_writer_of_roles_gains_nothing_by_labels_selectors_or_urls() {
+    let mut cluster = Cluster::new();
+    let writes_roles = "rules: [{apiGroups: ['*'], resources: [clusterroles], verbs: [create, patch]}]";
+    cluster.apply(&cluster_role("writer", "", writes_roles)).unwrap();
+    cluster.apply(&cluster_role("secrets", "", READS_SECRETS)).unwrap();
+    bind_everywhere(&mut cluster, "writer");
+    cluster.user = robot();
+    cluster.apply(&cluster_role("writer", "team: a", writes_roles)).unwrap();
+    for wish in [
+        cluster_role("secrets", TO_VIEW, READS_SECRETS),
+        cluster_role("new", TO_VIEW, READS_SECRETS),
+        cluster_role("new", "", TAKES_PARTS),
+        cluster_role("new", "", READS_METRICS),
+    ] {
+        assert_eq!(cluster.apply(&wish).expect_err(&wish).code(), 403);
+    }
+}
+
+#[test]
+fn a_built_in_role_does_not_cover_a_custom_kind_with_the_same_plural() {
+    let mut cluster = as_operator_of_shop();
+    cluster.apply(&role(&json!({"apiGroups": ["*"], "resources": ["jobs"], "verbs": ["create"]}))).unwrap();
+    cluster.apply(&binding("ClusterRole", "edit")).unwrap();
+    cluster.user = robot();
+    assert!(may(&cluster, "create jobs.batch shop") && !may(&cluster, "get jobs.example.com shop"));
 }
