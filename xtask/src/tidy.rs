@@ -132,6 +132,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep-server",
         &[
             "skep-installer",
+            "skep-outbound",
             "skep-access",
             "skep-kube",
             "skep-kubeapi",

@@ -240,7 +240,7 @@ fn without_body(response: Response<Body>) -> Response<Body> {
 }
 
 /// Ends a stream with an error when `lapse` completes.
-fn cut_off(body: Body, lapse: BoxFuture<'static, ()>) -> Body {
+pub(crate) fn cut_off(body: Body, lapse: BoxFuture<'static, ()>) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }

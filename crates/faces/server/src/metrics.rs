@@ -41,6 +41,14 @@ const TASK_STATES: [&str; 14] = [
 
 /// With `resources`, the page also has what cAdvisor and the node exporter would report.
 pub(crate) async fn page(state: ServerState, resources: bool) -> Response {
+    response(text(state, resources).await)
+}
+
+pub(crate) fn response(text: String) -> Response {
+    ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+}
+
+pub(crate) async fn text(state: ServerState, resources: bool) -> String {
     let text = skep_os::blocking(move || {
         let mut page = Page::default();
         page.engine(&state);
@@ -53,7 +61,7 @@ pub(crate) async fn page(state: ServerState, resources: bool) -> Response {
         }
         page.0
     });
-    ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text.await).into_response()
+    text.await
 }
 
 /// Prometheus' text format.

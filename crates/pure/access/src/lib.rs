@@ -73,7 +73,7 @@ pub use kinds::transfers::plan::{plan_export, plan_transfer};
 pub use kinds::transfers::swap_outcome;
 pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
-pub use ports::{kubernetes_port, reserved_port, swarm_ports};
+pub use ports::{KUBELET_PORT, kubernetes_port, reserved_port, swarm_ports};
 pub use routes::Need;
 pub use selection::Selection;
 pub use snapshots::{SnapshotQuery, VisibleSnapshots};

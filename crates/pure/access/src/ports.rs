@@ -8,6 +8,9 @@ use skep_model::service::{Protocol, ServiceSpec};
 use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
 use skep_store::View;
 
+/// Every host listens on this port while the Kubernetes API is on.
+pub const KUBELET_PORT: u16 = 10250;
+
 /// Ports on which the hosts of the swarm reach each other.
 pub fn swarm_ports(view: &View) -> BTreeSet<(Protocol, u16)> {
     let vxlan = view.cluster().map_or(DEFAULT_DATA_PATH_PORT, |cluster| cluster.data_path_port);

@@ -19,7 +19,9 @@ mod info;
 mod runtimes;
 
 pub mod facade;
+mod host_settings;
 mod hostname;
+mod kubelet_port;
 mod lifecycle;
 mod member;
 
@@ -35,7 +37,6 @@ pub mod audit;
 mod backup;
 pub mod happenings;
 mod state;
-mod trusted_ca;
 
 mod backups;
 mod disk;
@@ -62,6 +63,7 @@ pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, Swa
 pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, SnapshotPath, StateInTarget, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
+pub use kubelet_port::KUBELET_GREETING;
 pub use loops::{LeaderLoop, LoopHandle, LoopSpec, Loops, MakeLoop};
 pub use proxy::ProxyService;
 pub use runtimes::Runtimes;

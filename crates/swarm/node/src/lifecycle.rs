@@ -302,7 +302,7 @@ impl Inner {
             host.sandboxes.keep_attachments(&member);
             host.volumes.keep(&member);
             host.backups.follow(&member);
-            crate::trusted_ca::follow(&member);
+            crate::host_settings::follow(&member);
             ImageKeeper::start(&member, host.engine.clone(), host.executor.clone());
         }
         member

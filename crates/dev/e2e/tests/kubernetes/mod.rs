@@ -3,6 +3,7 @@
 mod access;
 mod acme;
 mod api;
+mod clients;
 pub(crate) mod cluster;
 mod deletions;
 mod drill;

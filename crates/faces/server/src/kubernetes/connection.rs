@@ -11,15 +11,19 @@ use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use skep_model::NodeId;
+use skep_node::KUBELET_GREETING;
 use skep_os::unread::{self, KnownClient};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use super::certificate::OfKubelets;
 use super::face::Face;
-use super::{answer, dispatch};
+use super::{answer, dispatch, kubelet};
 
 const MAX_CONNECTIONS: usize = 8192;
 /// Limit of connections that have shown no valid token. The oldest gives way, so that they cannot lock users out.
@@ -33,8 +37,14 @@ const MAX_HEAD_BYTES: u32 = 128 << 10;
 /// Time that running requests have to end when the port closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+struct Certificates {
+    of_api: TlsAcceptor,
+    of_kubelets: Arc<OfKubelets>,
+}
+
 pub(super) async fn accept(mut listener: TcpListener, tls: watch::Receiver<TlsAcceptor>, face: Arc<Face>) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let of_kubelets = Arc::new(OfKubelets::default());
     let mut strangers = VecDeque::<(AbortHandle, CancellationToken)>::new();
     loop {
         let (stream, peer) = axum::serve::Listener::accept(&mut listener).await;
@@ -48,8 +58,8 @@ pub(super) async fn accept(mut listener: TcpListener, tls: watch::Receiver<TlsAc
         // The first valid token cancels it.
         let probation = CancellationToken::new();
         let overdue = probation.clone().run_until_cancelled_owned(tokio::time::sleep(STRANGER_TIMEOUT));
-        let served =
-            Box::pin(serve(stream, peer.ip().to_canonical(), tls.borrow().clone(), face.clone(), probation.clone()));
+        let tls = Certificates { of_api: tls.borrow().clone(), of_kubelets: of_kubelets.clone() };
+        let served = Box::pin(serve(stream, peer.ip().to_canonical(), tls, face.clone(), probation.clone()));
         let task = face.state.work().spawn(async move {
             let _place = place;
             tokio::select! {
@@ -63,21 +73,43 @@ pub(super) async fn accept(mut listener: TcpListener, tls: watch::Receiver<TlsAc
     }
 }
 
+/// Returns the node whose kubelet port has passed this connection on. Anybody can name any node: that only chooses
+/// the pages, and each request needs its token.
+async fn read_greeting(stream: &mut TcpStream) -> Result<Option<NodeId>, axum::BoxError> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first != [KUBELET_GREETING] {
+        return Ok(None);
+    }
+    let [_, length] = stream.read_u16().await?.to_be_bytes();
+    let mut id = vec![0; length.into()];
+    stream.read_exact(&mut id).await?;
+    Ok(Some(str::from_utf8(&id)?.parse()?))
+}
+
 async fn serve(
-    stream: TcpStream,
+    mut stream: TcpStream,
     peer: IpAddr,
-    tls: TlsAcceptor,
+    certificates: Certificates,
     face: Arc<Face>,
     probation: CancellationToken,
 ) -> Result<(), axum::BoxError> {
     let closed = face.closed.clone();
     stream.set_nodelay(true)?;
+    let Some(node) = closed.run_until_cancelled(read_greeting(&mut stream)).await.transpose()? else { return Ok(()) };
+    let tls = match &node {
+        Some(id) => certificates.of_kubelets.get(face.node(), id)?,
+        None => certificates.of_api,
+    };
     let Some(stream) = closed.run_until_cancelled(tls.accept(stream)).await.transpose()? else { return Ok(()) };
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
-        let (face, probation) = (face.clone(), probation.clone());
+        let (face, probation, node) = (face.clone(), probation.clone(), node.clone());
         let answered = async move {
             let (request, unread) = unread::watch(request);
-            let response = dispatch::answer(face, request.map(Body::new), peer, &probation).await;
+            let response = match node {
+                Some(node) => kubelet::on_own_port(&face, node, request.map(Body::new), peer, &probation).boxed().await,
+                None => dispatch::answer(face, request.map(Body::new), peer, &probation).await,
+            };
             let mut response = response.unwrap_or_else(|status| answer::json(status.code(), &status.to_json()));
             if probation.is_cancelled() {
                 response.extensions_mut().insert(KnownClient);

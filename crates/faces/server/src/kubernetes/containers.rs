@@ -1,62 +1,100 @@
 //! The manager's side of logs, exec, attach and port-forward: it checks the request, and joins the client with the
 //! container's host.
 
-use axum::body::{Body, to_bytes};
+use std::io;
+
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::select;
 use futures_util::{FutureExt, StreamExt};
-use http::{HeaderMap, StatusCode};
-use skep_api::ErrorResponse;
+use http::HeaderMap;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use skep_kube::serving::containers::{check_access, errand};
 use skep_kube::serving::query::Query;
 use skep_kube::serving::target::{Operation, Target};
 use skep_os::clock::now;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::answer::{Result, status_of};
+use super::channels::wants;
 use super::client::Client;
 use super::face::Face;
-use super::on_host;
-use crate::error::ApiError;
-use crate::remote;
-
-const MAX_ERROR_BYTES: usize = 64 << 10;
+use super::host_line;
+use crate::stream::upgrade::MAX_MESSAGE_BYTES;
 
 pub(super) async fn reach(
     face: &Face,
     client: Client,
     target: Target,
     query: &Query,
-    request: Request,
+    mut request: Request,
 ) -> Result<Response> {
-    let (head, _) = request.into_parts();
     let view = face.view()?;
     let errand = errand(&view, &target, query, now())?;
     check_access(&view, &client.user, &target, &errand.task)?;
-    if target.operation == Operation::Connect {
-        client.audit(face, &format!("{} {}", head.method, head.uri.path())).await?;
+    if target.operation == Operation::Log {
+        let response = host_line::send(&face.state, &errand, HeaderMap::new()).await.map_err(status_of)?;
+        let log = response.into_body().into_data_stream().take_until(client.lapse(face, target.action()));
+        return Ok(([("content-type", "text/plain")], Body::from_stream(log)).into_response());
     }
-    let mut onward = on_host::request(&errand.container_id, &errand.order).map_err(status_of)?;
-    onward.headers_mut().extend(handshake_of(&head.headers));
-    *onward.extensions_mut() = head.extensions;
+    let (line, handshake) = (format!("{} {}", request.method(), request.uri().path()), handshake_of(request.headers()));
+    client.audit(face, &line).await?;
+    let mut response = host_line::send(&face.state, &errand, handshake).await.map_err(status_of)?;
+    let is_websocket = wants(&request, "websocket");
+    let joined = join(hyper::upgrade::on(&mut request), hyper::upgrade::on(&mut response), is_websocket).boxed();
+    face.state.work().spawn(select(joined, client.lapse(face, target.action())).map(drop));
+    Ok((response.status(), handshake_of(response.headers())).into_response())
+}
 
-    let lapse = client.lapse(face, target.action()).shared();
-    let host = remote::connect(&face.state, &errand.node_id).await.map_err(status_of)?;
-    let response = remote::relay(&face.state, host, onward, lapse.clone().boxed()).await;
-    let lost = |error| status_of(remote::connection_lost(&errand.node_id, &error));
-    let (head, body) = response.map_err(lost)?.into_parts();
-    match head.status {
-        StatusCode::SWITCHING_PROTOCOLS => Ok((head.status, handshake_of(&head.headers)).into_response()),
-        StatusCode::OK => {
-            let log = Body::from_stream(body.into_data_stream().take_until(lapse));
-            Ok(([("content-type", "text/plain")], log).into_response())
-        }
-        status => {
-            let body = to_bytes(body, MAX_ERROR_BYTES).await.ok();
-            let error = body.and_then(|body| serde_json::from_slice::<ErrorResponse>(&body).ok());
-            let message = error.map_or_else(|| format!("the pod's host answered {status}"), |error| error.message);
-            Err(status_of(ApiError::new(status, message)))
-        }
+async fn join(client: OnUpgrade, host: OnUpgrade, is_websocket: bool) -> io::Result<()> {
+    let (client, host) = tokio::try_join!(client, host).map_err(io::Error::other)?;
+    let (mut client, mut host) = (TokioIo::new(client), TokioIo::new(host));
+    if !is_websocket {
+        return tokio::io::copy_bidirectional(&mut client, &mut host).await.map(drop);
     }
+    let ((mut from_client, mut to_client), (from_host, mut to_host)) =
+        (tokio::io::split(client), tokio::io::split(host));
+    let inward = async {
+        tokio::io::copy(&mut from_client, &mut to_host).await?;
+        to_host.shutdown().await
+    };
+    let outward = async {
+        let mut from_host = BufReader::new(from_host);
+        // Each write ends a TLS record. Python's client reads one frame whenever its socket is readable, so it would
+        // miss a second frame in the same record.
+        while let Some(frame) = next_frame(&mut from_host).await {
+            to_client.write_all(&frame).await?;
+            to_client.flush().await?;
+        }
+        to_client.shutdown().await
+    };
+    tokio::try_join!(inward, outward).map(drop)
+}
+
+/// Reads one frame of a WebSocket's server, with its head (RFC 6455, section 5.2).
+async fn next_frame(host: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
+    const LENGTH_IN_TWO_BYTES: u8 = 126;
+    const LENGTH_IN_EIGHT_BYTES: u8 = 127;
+    let mut frame = host.read_u16().await.ok()?.to_be_bytes().to_vec();
+    let length = match frame[1] {
+        LENGTH_IN_TWO_BYTES => {
+            let length = host.read_u16().await.ok()?;
+            frame.extend(length.to_be_bytes());
+            usize::from(length)
+        }
+        LENGTH_IN_EIGHT_BYTES => {
+            let length = host.read_u64().await.ok()?;
+            frame.extend(length.to_be_bytes());
+            usize::try_from(length).ok().filter(|length| *length <= MAX_MESSAGE_BYTES)?
+        }
+        length => usize::from(length),
+    };
+    let head_bytes = frame.len();
+    frame.resize(head_bytes + length, 0);
+    host.read_exact(&mut frame[head_bytes..]).await.ok()?;
+    Some(frame)
 }
 
 /// Only these headers pass in either direction. Above all, a worker never gets the client's token.

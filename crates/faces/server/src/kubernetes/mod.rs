@@ -3,21 +3,27 @@
 //!
 //! ```text
 //!   port --> connection --> dispatch (client) --+--> reads, watches, writes
-//!                                               +--> containers --> on_host, on the container's host
+//!                                               +--> containers, proxy --> host_line --> on_host, on the pod's host
+//!                                               +--> kubelet
 //! ```
 //!
 //! Read first: `dispatch`, then `face`.
 
 mod answer;
 mod certificate;
+mod channels;
 mod client;
 mod connection;
 mod containers;
 mod dispatch;
 mod face;
 mod feeds;
+mod host_line;
+mod kubelet;
 pub(crate) mod on_host;
+mod outlet;
 mod port;
+mod proxy;
 mod reads;
 mod sweeper;
 mod watches;

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use skep_engine::container::{ContainerRecord, StatsSample};
+use skep_engine::container::{ContainerRecord, NetworkStats, StatsSample};
 use skep_telemetry::host::{CPU_MODES, Counters, Space};
 
 use super::Page;
@@ -48,6 +48,32 @@ const READINGS: [(&str, Reading); 19] = [
     ("tasks_state", |_, it| it.pids_current as f64),
 ];
 
+type NetworkReading = fn(&NetworkStats) -> u64;
+
+/// Each has the column of the host's own interfaces, if those count it too.
+const NETWORK_READINGS: [(&str, NetworkReading, Option<usize>); 8] = [
+    ("receive_bytes", |it| it.rx_bytes, Some(0)),
+    ("receive_errors", |it| it.rx_errors, None),
+    ("receive_packets", |it| it.rx_packets, None),
+    ("receive_packets_dropped", |it| it.rx_dropped, None),
+    ("transmit_bytes", |it| it.tx_bytes, Some(1)),
+    ("transmit_errors", |it| it.tx_errors, None),
+    ("transmit_packets", |it| it.tx_packets, None),
+    ("transmit_packets_dropped", |it| it.tx_dropped, None),
+];
+/// The kernel's default period for a limit of CPU time, in microseconds.
+const CPU_PERIOD: f64 = 100_000.0;
+
+/// Returns a container's quota of CPU time and its period, in microseconds.
+fn cpu_limit(record: &ContainerRecord) -> Option<[f64; 2]> {
+    let config = &record.host_config;
+    if config.nano_cpus > 0 {
+        return Some([config.nano_cpus as f64 * CPU_PERIOD / 1e9, CPU_PERIOD]);
+    }
+    let period = if config.cpu_period > 0 { config.cpu_period as f64 } else { CPU_PERIOD };
+    (config.cpu_quota > 0).then_some([config.cpu_quota as f64, period])
+}
+
 impl Page {
     /// Declares a counter or a gauge, by Prometheus' convention for names.
     fn family<'a>(&mut self, name: &str, samples: impl IntoIterator<Item = (Vec<(&'a str, &'a str)>, f64)>) {
@@ -84,14 +110,21 @@ impl Page {
                 labelled().map(|(labels, record, it)| (labels, read(record, it))),
             );
         }
-        for (column, direction) in ["receive", "transmit"].into_iter().enumerate() {
+        for (column, name) in ["container_spec_cpu_quota", "container_spec_cpu_period"].into_iter().enumerate() {
+            self.family(name, labelled().filter_map(|(labels, record, _)| Some((labels, cpu_limit(record)?[column]))));
+        }
+        for (counter, read, column) in NETWORK_READINGS {
             let own = labelled().flat_map(|(labels, _, sample)| {
-                sample.networks.iter().map(move |(name, it)| {
-                    ([&labels[..], &[("interface", name)]].concat(), [it.rx_bytes, it.tx_bytes][column] as f64)
-                })
+                sample
+                    .networks
+                    .iter()
+                    .map(move |(name, it)| ([&labels[..], &[("interface", name)]].concat(), read(it) as f64))
             });
-            let root = host.interfaces.iter().map(|(name, it)| (vec![("id", "/"), ("interface", name)], it[column]));
-            self.family(&format!("container_network_{direction}_bytes_total"), own.chain(root));
+            let root = host
+                .interfaces
+                .iter()
+                .filter_map(|(name, it)| Some((vec![("id", "/"), ("interface", name)], it[column?])));
+            self.family(&format!("container_network_{counter}_total"), own.chain(root));
         }
     }
 

@@ -20,6 +20,7 @@ use crate::extract::header;
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Keeps proxies from closing a quiet terminal.
 pub(crate) const PING_PERIOD: Duration = Duration::from_secs(25);
+pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 pub(crate) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -41,23 +42,17 @@ pub(crate) fn to_websocket(request: &mut Request) -> Result<(OnUpgrade, Response
     Ok((client, ([("sec-websocket-accept", accept)], response).into_response()))
 }
 
-/// Chooses the first of `served` that the client offers.
-pub(crate) fn to_subprotocol(request: &mut Request, served: &[&'static str]) -> Result<(OnUpgrade, Response)> {
-    let is_offered = |protocol: &&str| {
-        let lists = request.headers().get_all("sec-websocket-protocol").iter().flat_map(|value| value.to_str());
-        lists.flat_map(|list| list.split(',')).any(|offered| offered.trim() == *protocol)
-    };
-    let chosen = served.iter().copied().find(is_offered).ok_or_else(|| {
-        ApiError::invalid(format!(
-            "this needs a WebSocket with the protocol {}: use a newer client",
-            served.join(" or ")
-        ))
-    })?;
-    let (client, response) = to_websocket(request)?;
-    Ok((client, ([("sec-websocket-protocol", chosen)], response).into_response()))
+/// Lists the items of all headers with this name.
+pub(crate) fn listed<'a>(headers: &'a http::HeaderMap, name: &str) -> Vec<&'a str> {
+    let lists = headers.get_all(name).iter().flat_map(|value| value.to_str());
+    lists.flat_map(|list| list.split(',')).map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
 pub(crate) async fn websocket(client: Upgraded) -> WebSocket {
-    let config = WebSocketConfig::default().max_message_size(Some(1 << 20));
+    websocket_with_limit(client, MAX_MESSAGE_BYTES).await
+}
+
+pub(crate) async fn websocket_with_limit(client: Upgraded, message_bytes: usize) -> WebSocket {
+    let config = WebSocketConfig::default().max_message_size(Some(message_bytes)).max_frame_size(Some(message_bytes));
     WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, Some(config)).await
 }

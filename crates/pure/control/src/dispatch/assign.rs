@@ -10,7 +10,7 @@ use skep_model::encryption::OverlayEncryption;
 use skep_model::node::{Node, NodeState};
 use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, Service};
-use skep_model::settings::{TRUSTED_CA, UPGRADE_KEY};
+use skep_model::settings::{KUBERNETES_PORT, TRUSTED_CA, UPGRADE_KEY};
 use skep_model::task::{Task, TaskState};
 use skep_model::traffic::weight;
 use skep_model::volume::Volume;
@@ -179,7 +179,9 @@ impl<'a> Assigner<'a> {
 fn settings_of_hosts(view: &View) -> Labels {
     let settings = view.settings();
     let values = [TRUSTED_CA, UPGRADE_KEY].map(|setting| (setting.key.to_owned(), settings.text(setting).to_owned()));
-    values.into_iter().filter(|(_, value)| !value.is_empty()).collect()
+    let api_port =
+        skep_access::kubernetes_port(&settings).map(|port| (KUBERNETES_PORT.key.to_owned(), port.to_string()));
+    values.into_iter().filter(|(_, value)| !value.is_empty()).chain(api_port).collect()
 }
 
 /// Returns `None` for a node whose address is not known yet.

@@ -78,6 +78,7 @@ fn status(node: &Node) -> Value {
         "allocatable": capacity,
         "conditions": conditions(node),
         "addresses": addresses,
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": skep_access::KUBELET_PORT}},
         // Generated clients demand every member.
         "nodeInfo": {
             "architecture": normal_architecture(&host.architecture),

@@ -1,5 +1,6 @@
 //! Finds the container that logs, exec, attach and port-forward are about, and says what its host must do.
 
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +16,24 @@ use super::query::Query;
 use super::target::Target;
 use crate::{names, read};
 
+/// Each port has two channels, and in base64 a channel is one ASCII character from `0`.
+const MAX_FORWARDED_PORTS: usize = 32;
+
 /// A manager's order to the host of a container. Hosts of later releases must still read it.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
     Log(LogOrder),
-    Exec { command: Vec<String>, streams: Streams },
+    Exec {
+        command: Vec<String>,
+        streams: Streams,
+    },
     Attach(Streams),
+    /// The client names a port with each connection.
     Forward,
+    /// The client gets one connection to each of these ports.
+    ForwardPorts(Vec<u16>),
+    /// The manager gets a connection to an address of the container itself.
+    Dial(SocketAddrV4),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +71,9 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
     let node_id = task.node_id.clone().ok_or_else(unplaced)?;
     let name = match query.text("container") {
         // The containers share their ports, so any that runs will do.
-        _ if target.subresource == "portforward" => running_name(task).unwrap_or_else(|| main_name(task)),
+        _ if target.subresource == "portforward" => {
+            names::container_names(task).into_iter().nth(running_position(task)).unwrap_or_default()
+        }
         "" => main_name(task),
         named => named.to_owned(),
     };
@@ -67,12 +81,7 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
     let position =
         position.ok_or_else(|| Status::bad_request(format!("container {name} is not valid for pod {pod}")))?;
     let report = task.container_reports().nth(position).map(|(_, report)| report);
-    let container_id = match report {
-        Some(report) => Some(report.container_id.as_str()).filter(|_| !report.started_at.is_zero()),
-        None => task.status.container_ids().next().filter(|_| name == main_name(task)),
-    };
-    // A node has reported the id, which becomes part of a URL.
-    let container_id = container_id.filter(|id| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let container_id = container_id(task, position);
     let subject = format!("container {name:?} in pod {pod:?}");
     let container_id = container_id.ok_or_else(|| Status::bad_request(format!("{subject} is waiting to start")))?;
     let order = match target.subresource.as_str() {
@@ -80,7 +89,8 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
         "exec" if query.all("command").is_empty() => return Err(Status::bad_request("you must specify a command")),
         "exec" => Order::Exec { command: query.all("command").to_vec(), streams: streams(query)? },
         "attach" => Order::Attach(streams(query)?),
-        _ => Order::Forward,
+        _ if query.text("ports").is_empty() => Order::Forward,
+        _ => Order::ForwardPorts(forwarded_ports(query)?),
     };
     Ok(Errand { task: task.clone(), node_id, container_id: container_id.to_owned(), order })
 }
@@ -98,11 +108,31 @@ pub(super) fn main_name(task: &Task) -> String {
     names::container_names(task).into_iter().next().unwrap_or_default()
 }
 
-fn running_name(task: &Task) -> Option<String> {
+/// Returns the id of the container at this position in its pod, once it has started.
+pub(super) fn container_id(task: &Task, position: usize) -> Option<&str> {
+    let id = match task.container_reports().nth(position) {
+        Some((_, report)) if !report.started_at.is_zero() => report.container_id.as_str(),
+        None if position == 0 => task.status.container_ids().next()?,
+        _ => return None,
+    };
+    // A node has reported the id, which becomes part of a URL.
+    (!id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
+}
+
+/// The position of a container that runs, or else that of the main one.
+pub(super) fn running_position(task: &Task) -> usize {
     let position = task.container_reports().position(|(_, report)| {
         matches!(report.phase, ContainerPhase::Starting | ContainerPhase::Ready | ContainerPhase::Unready)
     });
-    names::container_names(task).into_iter().nth(position?)
+    position.unwrap_or(0)
+}
+
+fn forwarded_ports(query: &Query) -> Result<Vec<u16>, Status> {
+    let listed = query.all("ports").iter().flat_map(|list| list.split(','));
+    let ports = Option::<Vec<u16>>::from_iter(listed.map(|port| port.trim().parse().ok()));
+    ports.filter(|ports| ports.len() <= MAX_FORWARDED_PORTS && !ports.contains(&0)).ok_or_else(|| {
+        Status::bad_request(format!("invalid ports: list at most {MAX_FORWARDED_PORTS} numbers from 1 to 65535"))
+    })
 }
 
 fn streams(query: &Query) -> Result<Streams, Status> {

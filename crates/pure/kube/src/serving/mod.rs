@@ -2,12 +2,17 @@
 //!
 //! Read first: `target`, then `listing` and `watch`.
 
+pub mod channels;
 pub mod containers;
 pub mod filter;
 pub mod history;
+pub mod kubelet;
+pub mod links;
 pub mod listing;
 pub mod metrics;
+pub mod proxy;
 pub mod query;
+pub mod scrapes;
 pub mod shape;
 pub mod spdy;
 pub mod target;

@@ -1,4 +1,4 @@
-//! The frames of SPDY/3.1 that port-forward uses. Kubernetes' clients have no flow control.
+//! The frames of SPDY/3.1 that exec, attach and port-forward use. Kubernetes' clients have no flow control.
 
 use std::collections::BTreeMap;
 
@@ -159,7 +159,8 @@ pub fn refuse(stream: u32) -> Vec<u8> {
     frame(RST_STREAM, 0, &[stream, REFUSED_STREAM].map(u32::to_be_bytes).concat())
 }
 
-pub fn pong(id: u32) -> Vec<u8> {
+/// The answer to a ping is a ping with the same id.
+pub fn ping(id: u32) -> Vec<u8> {
     frame(PING, 0, &id.to_be_bytes())
 }
 

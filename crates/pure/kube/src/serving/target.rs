@@ -20,6 +20,8 @@ pub enum Operation {
     Log,
     /// exec, attach or port-forward.
     Connect,
+    /// A request for a pod, a Service or a node, with the verb that its method needs.
+    Proxy(&'static str),
 }
 
 #[derive(Clone)]
@@ -63,7 +65,7 @@ impl Target {
         let (plural, name, subresource) = match *rest {
             [plural] => (plural, "", ""),
             [plural, name] => (plural, name, ""),
-            [_, _, "proxy", ..] => return Err(refused("the API's proxy", "kubectl port-forward")),
+            [plural, address, "proxy", ..] => (plural, ProxyAddress::parse(address)?.name, "proxy"),
             [_, _, "ephemeralcontainers"] => return Err(refused("ephemeral containers", "kubectl exec")),
             [plural, name, subresource] => (plural, name, subresource),
             _ => return Err(unknown_path()),
@@ -71,8 +73,10 @@ impl Target {
         let resource = catalog::find(group, version, plural).ok_or_else(unknown_path)?;
         let spans_namespaces = resource.is_namespaced && namespace.is_empty();
         let is_misplaced = (spans_namespaces && !name.is_empty()) || (!resource.is_namespaced && !namespace.is_empty());
-        if is_misplaced || segments.contains(&"") || !(subresource.is_empty() || resource.has_subresource(subresource))
-        {
+        // The path that a proxy passes on may have empty segments.
+        let passed_on = if subresource == "proxy" { rest.len() - 3 } else { 0 };
+        let has_gap = segments[..segments.len() - passed_on].contains(&"");
+        if is_misplaced || has_gap || !(subresource.is_empty() || resource.has_subresource(subresource)) {
             return Err(unknown_path());
         }
         let operation = match (method, name, subresource) {
@@ -80,6 +84,7 @@ impl Target {
             ("GET", "", _) => Operation::List,
             _ if has_watch_prefix || spans_namespaces => return Err(wrong_method()),
             ("GET", _, "" | "status" | "scale") => Operation::Get,
+            (_, _, "proxy") => Operation::Proxy(verb_of(method)?),
             ("GET", _, "log") => Operation::Log,
             ("GET" | "POST", _, "exec" | "attach" | "portforward") => Operation::Connect,
             ("POST", "", _) | ("POST", _, "eviction" | "token") => Operation::Create,
@@ -90,7 +95,11 @@ impl Target {
             ("PATCH", _, "" | "status" | "scale") => Operation::Patch,
             _ => return Err(wrong_method()),
         };
-        let filter = Filter::parse(resource, query)?;
+        let filter = match operation {
+            // The parameters are for the pod.
+            Operation::Proxy(_) => Filter::parse(resource, &Query::default())?,
+            _ => Filter::parse(resource, query)?,
+        };
         let is_narrowed = name.is_empty() && matches!(operation, Operation::List | Operation::Watch);
         let name = filter.name().filter(|_| is_narrowed).unwrap_or(name).to_owned();
         let [namespace, subresource] = [namespace, subresource].map(str::to_owned);
@@ -101,6 +110,7 @@ impl Target {
         let verb = match self.operation {
             Operation::Get | Operation::Log => "get",
             Operation::List => "list",
+            Operation::Proxy(verb) => verb,
             Operation::Watch => "watch",
             // A WebSocket begins with a GET, but the right to read must not open a shell.
             Operation::Create | Operation::Connect => "create",
@@ -109,13 +119,14 @@ impl Target {
             Operation::Delete => "delete",
             Operation::DeleteCollection => "deletecollection",
         };
+        let is_namespace = self.resource.group.is_empty() && self.resource.plural == "namespaces";
         Action {
             verb: verb.to_owned(),
             group: self.resource.group.to_owned(),
             resource: self.resource.plural.to_owned(),
             subresource: self.subresource.clone(),
             // The roles in a namespace also decide about the namespace itself.
-            namespace: if self.resource.plural == "namespaces" { self.name.clone() } else { self.namespace.clone() },
+            namespace: if is_namespace { self.name.clone() } else { self.namespace.clone() },
             name: self.name.clone(),
         }
     }
@@ -125,6 +136,38 @@ impl Target {
             namespace: Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
             name: Some(self.name.as_str()).filter(|name| !name.is_empty()),
         }
+    }
+}
+
+/// The name in the URL of a proxy: `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
+pub struct ProxyAddress<'a> {
+    pub is_https: bool,
+    pub name: &'a str,
+    /// A number or a name. It is empty for the default.
+    pub port: &'a str,
+}
+
+impl<'a> ProxyAddress<'a> {
+    pub fn parse(text: &'a str) -> Result<Self, Status> {
+        let invalid = || Status::bad_request(format!("invalid name {text:?}: use NAME, NAME:PORT or https:NAME:PORT"));
+        let (is_https, name, port) = match Vec::from_iter(text.split(':'))[..] {
+            [name] => (false, name, ""),
+            [name, port] | ["" | "http", name, port] => (false, name, port),
+            ["https", name, port] => (true, name, port),
+            _ => return Err(invalid()),
+        };
+        if name.is_empty() { Err(invalid()) } else { Ok(Self { is_https, name, port }) }
+    }
+}
+
+fn verb_of(method: &str) -> Result<&'static str, Status> {
+    match method {
+        "GET" | "HEAD" | "OPTIONS" => Ok("get"),
+        "POST" => Ok("create"),
+        "PUT" => Ok("update"),
+        "PATCH" => Ok("patch"),
+        "DELETE" => Ok("delete"),
+        _ => Err(wrong_method()),
     }
 }
 

@@ -21,10 +21,12 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 use tokio_util::io::ReaderStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::Result;
+use crate::error::{ApiError, Result};
+use crate::kubernetes::channels::{SPDY, SPDY_PROTOCOL, WEBSOCKET_PROTOCOL, wants};
 use crate::state::ServerState;
-use crate::stream::upgrade::{to_subprotocol, upgrade, websocket};
+use crate::stream::upgrade::{listed, to_websocket, upgrade, websocket};
 
+const IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
 const MAX_CONNECTIONS: usize = 256;
 const PIECE_BYTES: usize = 32 << 10;
 /// Frames that wait for the client, and for each connection. A full queue slows the sender down.
@@ -32,7 +34,14 @@ const QUEUE: usize = 4;
 
 type ToClient = mpsc::Sender<Vec<u8>>;
 
+pub(super) fn is_offered(request: &Request) -> bool {
+    wants(request, SPDY) || listed(request.headers(), WEBSOCKET_PROTOCOL).contains(&IN_WEBSOCKET)
+}
+
 pub(super) fn serve(state: &ServerState, container_id: String, mut request: Request) -> Result<Response> {
+    if !is_offered(&request) {
+        return Err(ApiError::invalid("port-forward needs SPDY, or a WebSocket and the parameter `ports`"));
+    }
     let (to_client, frames) = mpsc::channel(QUEUE);
     let forwarder = Forwarder {
         engine: state.engine().clone(),
@@ -42,13 +51,14 @@ pub(super) fn serve(state: &ServerState, container_id: String, mut request: Requ
         error_streams: BTreeMap::new(),
         connections: BTreeMap::new(),
     };
-    let (session, response) = match upgrade(&mut request, "SPDY/3.1") {
+    let (session, response) = match upgrade(&mut request, SPDY) {
         Ok((client, response)) => {
-            let response = ([("x-stream-protocol-version", "portforward.k8s.io")], response).into_response();
+            let response = ([(SPDY_PROTOCOL, "portforward.k8s.io")], response).into_response();
             (directly(client, forwarder, frames).boxed(), response)
         }
         Err(_) => {
-            let (client, response) = to_subprotocol(&mut request, &["SPDY/3.1+portforward.k8s.io"])?;
+            let (client, response) = to_websocket(&mut request)?;
+            let response = ([(WEBSOCKET_PROTOCOL, IN_WEBSOCKET)], response).into_response();
             (in_websocket(client, forwarder, frames).boxed(), response)
         }
     };
@@ -132,7 +142,7 @@ impl Forwarder {
                     self.to_client.send(spdy::end(cut.error_stream)).await.ok()?;
                 }
             }
-            Frame::Ping { id } => self.to_client.send(spdy::pong(id)).await.ok()?,
+            Frame::Ping { id } => self.to_client.send(spdy::ping(id)).await.ok()?,
             Frame::Other => {}
         }
         Some(())
@@ -157,7 +167,7 @@ impl Forwarder {
             (self.engine.clone(), self.container_id.clone(), self.to_client.clone());
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             match engine.dial(&container_id, port).await {
-                Ok(server) => copy(server, received, &to_client, stream).await?,
+                Ok(server) => copy(server, received, &to_client, |bytes| spdy::data(stream, bytes)).await?,
                 Err(error) => to_client.send(spdy::data(error_stream, sentence(&error).as_bytes())).await.ok()?,
             }
             to_client.send([spdy::end(stream), spdy::end(error_stream)].concat()).await.ok()
@@ -168,11 +178,11 @@ impl Forwarder {
 }
 
 /// Copies both directions until the container closes its own. Returns `None` if the client has gone.
-async fn copy(
+pub(super) async fn copy(
     mut server: TcpStream,
     mut received: mpsc::Receiver<Vec<u8>>,
     to_client: &ToClient,
-    stream: u32,
+    frame: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Option<()> {
     let (mut reader, mut writer) = server.split();
     let inward = async {
@@ -186,7 +196,7 @@ async fn copy(
     let outward = async {
         let mut buffer = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = reader.read(&mut buffer).await {
-            to_client.send(spdy::data(stream, &buffer[..length])).await.ok()?;
+            to_client.send(frame(&buffer[..length])).await.ok()?;
         }
         Some(())
     };

@@ -1,9 +1,10 @@
 //! The side of logs, exec, attach and port-forward that runs on the container's host. It speaks the client's protocol,
 //! so the manager only copies bytes.
 
-mod channels;
 mod forward;
 mod log;
+mod ports;
+mod process;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -13,13 +14,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use skep_kube::serving::containers::Order;
 
+pub(super) use self::ports::TUNNEL;
 use crate::error::{ApiError, Result};
 use crate::extract::{Path, header};
 use crate::state::ServerState;
 
 pub(crate) const PATH: &str = "/skep/containers/{id}/kubernetes";
 /// Has the [`Order`] as JSON in base64, because a request that switches its protocol has no body.
-const ORDER_HEADER: &str = "x-skep-order";
+pub(super) const ORDER_HEADER: &str = "x-skep-order";
 
 pub(super) fn request(container_id: &str, order: &Order) -> Result<Request> {
     let request = Request::post(PATH.replace("{id}", container_id)).header("host", "skep");
@@ -38,9 +40,11 @@ pub(crate) async fn serve(
     match order.ok_or_else(|| ApiError::invalid(format!("the header {ORDER_HEADER} is missing or invalid")))? {
         Order::Log(order) => log::serve(&state, id, order).await,
         // Before the protocol is checked: kubectl repeats a refused request with SPDY, and shows the second error.
-        _ if !is_running => Err(ApiError::invalid(channels::NOT_RUNNING)),
-        Order::Exec { command, streams } => channels::serve(&state, id, Some(command), streams, request),
-        Order::Attach(streams) => channels::serve(&state, id, None, streams, request),
-        Order::Forward => forward::serve(&state, id, request),
+        _ if !is_running => Err(ApiError::invalid(process::NOT_RUNNING)),
+        Order::Exec { command, streams } => process::serve(&state, id, Some(command), streams, request),
+        Order::Attach(streams) => process::serve(&state, id, None, streams, request),
+        Order::ForwardPorts(ports) if !forward::is_offered(&request) => ports::forward(&state, id, ports, request),
+        Order::Forward | Order::ForwardPorts(_) => forward::serve(&state, id, request),
+        Order::Dial(address) => ports::dial(&state, &id, address, request).await,
     }
 }

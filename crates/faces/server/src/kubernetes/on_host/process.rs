@@ -1,38 +1,20 @@
-//! exec and attach: a WebSocket on which the first byte of each message names its channel.
-
-use std::time::Duration;
+//! exec and attach: joins a process with the channels of a client.
 
 use axum::extract::Request;
 use axum::response::Response;
-use futures_util::stream::{SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{FutureExt, StreamExt};
 use serde::Deserialize;
-use serde_json::{Value, json};
 use skep_engine::Engine;
 use skep_engine::container::{AttachRequest, Attached, ExecConfig, OutputStream, StdStream, StdinWriter};
+use skep_kube::serving::channels::{CLOSE, OF_PROCESSES, Protocol, RESIZE, STATUS, STDERR, STDIN, STDOUT, message};
 use skep_kube::serving::containers::Streams;
-use skep_kubeapi::Status;
-use tokio::time::timeout;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message};
+use tokio::sync::mpsc;
 
 use crate::error::{ApiError, Result};
+use crate::kubernetes::channels::{Accepted, Channels, MAX_INPUT_BYTES, SPDY, wants};
 use crate::state::ServerState;
-use crate::stream::upgrade::{PING_PERIOD, WebSocket, to_subprotocol, websocket};
 
 pub(super) const NOT_RUNNING: &str = "the container is not running";
-/// Version 5 adds [`CLOSE`].
-const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
-const STDIN: u8 = 0;
-const STDOUT: u8 = 1;
-const STDERR: u8 = 2;
-const STATUS: u8 = 3;
-const RESIZE: u8 = 4;
-const CLOSE: u8 = 255;
-/// Time for a client to read the last output. Closing before it would reset the connection, and lose that output.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
-
-type ToClient = SplitSink<WebSocket, Message>;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -57,34 +39,36 @@ pub(super) fn serve(
     streams: Streams,
     mut request: Request,
 ) -> Result<Response> {
-    let (client, response) = to_subprotocol(&mut request, &PROTOCOLS)?;
+    let accepted = match wants(&request, SPDY) {
+        true => Accepted::spdy(&mut request, streams)?,
+        false => Accepted::websocket(&mut request, OF_PROCESSES, MAX_INPUT_BYTES)?,
+    };
+    let protocol = accepted.protocol;
     let process = Process { engine: state.engine().clone(), container_id, streams, exec_id: None };
-    let session = Box::pin(async move { process.converse(websocket(client.await.ok()?).await, command).await });
-    state.work().spawn(state.stop().clone().run_until_cancelled_owned(session));
-    Ok(response)
+    Ok(accepted.serve(state, |client| process.converse(client, protocol, command).boxed()))
 }
 
 impl Process {
     /// Returns `None` if the client has gone.
-    async fn converse(mut self, socket: WebSocket, command: Option<Vec<String>>) -> Option<()> {
-        let (mut to_client, mut from_client) = socket.split();
+    async fn converse(mut self, mut client: Channels, protocol: Protocol, command: Option<Vec<String>>) -> Option<()> {
         // An empty message on the first open channel tells the client that the connection is up.
         let open =
             [(self.streams.stdout, STDOUT), (self.streams.stderr, STDERR)].into_iter().find(|(is_open, _)| *is_open);
-        send(&mut to_client, open.map_or(STATUS, |(_, channel)| channel), b"").await?;
+        // A client may have sent its input and gone already. Its command still runs.
+        let _ = client.outgoing.send(vec![open.map_or(STATUS, |(_, channel)| channel)]).await;
         let outcome = match self.start(command).await {
             Ok(Attached { stdin, output, .. }) => {
                 tokio::select! {
-                    () = self.copy_input(&mut from_client, stdin) => return None,
-                    copied = self.copy_output(output, &mut to_client) => copied?,
+                    detached = self.copy_input(&mut client.incoming, stdin) => detached.map(|()| Ok(0))?,
+                    copied = self.copy_output(output, &client.outgoing) => copied.and_then(|()| self.exit_code()),
                 }
-                self.exit_code()
             }
             Err(error) => Err(error),
         };
-        send(&mut to_client, STATUS, last_status(outcome).to_string().as_bytes()).await?;
-        to_client.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))).await.ok()?;
-        timeout(CLOSE_TIMEOUT, async { while let Some(Ok(_)) = from_client.next().await {} }).await.ok()
+        if let Some(status) = protocol.last_status(outcome.map_err(|error| error.message)) {
+            client.outgoing.send(message(STATUS, status.as_bytes())).await.ok()?;
+        }
+        Some(())
     }
 
     /// Takes all output, also if the client wants none: its end is that of the process.
@@ -109,12 +93,14 @@ impl Process {
         Ok(self.engine.exec_start_attached(id).await?)
     }
 
-    async fn copy_input(&self, from_client: &mut SplitStream<WebSocket>, mut stdin: Option<StdinWriter>) {
-        while let Some(Ok(message)) = from_client.next().await {
-            if !message.is_binary() && !message.is_text() {
-                continue;
-            }
-            match &message.into_data()[..] {
+    /// Ends when the client detaches. Returns `None` if it has gone.
+    async fn copy_input(
+        &self,
+        from_client: &mut mpsc::Receiver<Vec<u8>>,
+        mut stdin: Option<StdinWriter>,
+    ) -> Option<()> {
+        loop {
+            match &from_client.recv().await?[..] {
                 [STDIN, input @ ..] => {
                     if let Some(writer) = &mut stdin
                         && writer.write_all(input).await.is_err()
@@ -125,12 +111,24 @@ impl Process {
                 [CLOSE, STDIN] => {
                     if let Some(writer) = stdin.take() {
                         let _ = writer.close().await;
+                        if self.keeps_stdin_open() {
+                            return Some(());
+                        }
                     }
                 }
                 [RESIZE, size @ ..] => self.resize(size).await,
                 _ => {}
             }
         }
+    }
+
+    /// Whether the process never sees the end of this client's input. That end then detaches the client.
+    fn keeps_stdin_open(&self) -> bool {
+        self.exec_id.is_none()
+            && self
+                .engine
+                .inspect(&self.container_id)
+                .is_ok_and(|record| record.config.tty || !record.config.stdin_once)
     }
 
     async fn resize(&self, json: &[u8]) {
@@ -142,21 +140,17 @@ impl Process {
         };
     }
 
-    async fn copy_output(&self, mut output: OutputStream, to_client: &mut ToClient) -> Option<()> {
-        loop {
-            match timeout(PING_PERIOD, output.next()).await {
-                Ok(Some(chunk)) => {
-                    let chunk = chunk.ok()?;
-                    match chunk.stream {
-                        StdStream::Stdout if self.streams.stdout => send(to_client, STDOUT, &chunk.data).await?,
-                        StdStream::Stderr if self.streams.stderr => send(to_client, STDERR, &chunk.data).await?,
-                        _ => {}
-                    }
-                }
-                Ok(None) => return Some(()),
-                Err(_) => to_client.send(Message::Ping(Default::default())).await.ok()?,
-            }
+    async fn copy_output(&self, mut output: OutputStream, to_client: &mpsc::Sender<Vec<u8>>) -> Result<()> {
+        while let Some(chunk) = output.next().await.transpose()? {
+            let channel = match chunk.stream {
+                StdStream::Stdout if self.streams.stdout => STDOUT,
+                StdStream::Stderr if self.streams.stderr => STDERR,
+                _ => continue,
+            };
+            // The process still gets the last input of a client that has gone.
+            let _ = to_client.send(message(channel, &chunk.data)).await;
         }
+        Ok(())
     }
 
     /// After an attach, clients read the exit code from the pod's status.
@@ -172,23 +166,5 @@ impl Drop for Process {
         if let Some(id) = self.exec_id.as_ref().filter(|_| self.streams.tty) {
             self.engine.exec_hang_up(id);
         }
-    }
-}
-
-async fn send(to_client: &mut ToClient, channel: u8, bytes: &[u8]) -> Option<()> {
-    to_client.send(Message::binary([&[channel], bytes].concat())).await.ok()
-}
-
-fn last_status(exit_code: Result<i64>) -> Value {
-    match exit_code {
-        Ok(0) => json!({"metadata": {}, "status": "Success"}),
-        Ok(code) => json!({
-            "metadata": {},
-            "status": "Failure",
-            "message": format!("command terminated with non-zero exit code: {code}"),
-            "reason": "NonZeroExitCode",
-            "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
-        }),
-        Err(error) => Status::internal(error.message).to_json(),
     }
 }
