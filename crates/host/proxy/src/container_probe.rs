@@ -1,5 +1,6 @@
 //! The HTTP and gRPC tests of containers' probes. The caller makes the connection, and limits the time.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use reqwest::Url;
 use skep_model::lifecycle::ProbeProtocol;
 use skep_outbound::tls::AnyServer;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,11 +45,12 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
+/// Returns the location of a redirect, which passes unless the caller follows it.
 #[boxed]
-pub async fn test(stream: TcpStream, protocol: &ProbeProtocol) -> Result<(), Failure> {
+pub async fn test(stream: TcpStream, protocol: &ProbeProtocol) -> Result<Option<String>, Failure> {
     let peer = stream.peer_addr();
     match protocol {
-        ProbeProtocol::Tcp => Ok(()),
+        ProbeProtocol::Tcp => Ok(None),
         ProbeProtocol::Http { path, has_tls: false, headers } => {
             get(Box::new(stream), &peer?.to_string(), path, headers).await
         }
@@ -57,11 +60,45 @@ pub async fn test(stream: TcpStream, protocol: &ProbeProtocol) -> Result<(), Fai
                 TlsConnector::from(Arc::new(AnyServer::unchecked_config())).connect(peer.ip().into(), stream).await?;
             get(Box::new(stream), &peer.to_string(), path, headers).await
         }
-        ProbeProtocol::Grpc { service } => check_health(stream, &peer?.to_string(), service).await,
+        ProbeProtocol::Grpc { service } => check_health(stream, &peer?.to_string(), service).await.map(|()| None),
     }
 }
 
-async fn get(stream: Box<dyn Stream>, host: &str, path: &str, headers: &[(String, String)]) -> Result<(), Failure> {
+/// Returns the next request after a redirect from `peer`, or `None` if it leads to another host, as a kubelet does.
+pub fn redirected(
+    peer: SocketAddr,
+    protocol: &ProbeProtocol,
+    location: &str,
+) -> Result<Option<(SocketAddr, ProbeProtocol)>, Failure> {
+    let ProbeProtocol::Http { path, has_tls, headers } = protocol else { return Ok(None) };
+    let scheme = if *has_tls { "https" } else { "http" };
+    let asked = Url::parse(&format!("{scheme}://{peer}{path}"))?;
+    let next = asked.join(location).map_err(|error| format!("a redirect has an invalid location: {error}"))?;
+    let is_same_host = next.host() == asked.host() || (peer.ip().is_loopback() && next.host_str() == Some("localhost"));
+    if !is_same_host {
+        return Ok(None);
+    }
+    let ("http" | "https", Some(port)) = (next.scheme(), next.port_or_known_default()) else {
+        return Err("a redirect leads to neither HTTP nor HTTPS".into());
+    };
+    let mut headers = headers.clone();
+    let is_absolute = Url::parse(location).is_ok();
+    if is_absolute {
+        headers.retain(|(name, _)| !name.eq_ignore_ascii_case("host"));
+    }
+    let path = next.query().map_or_else(|| next.path().to_owned(), |query| format!("{}?{query}", next.path()));
+    Ok(Some((
+        SocketAddr::new(peer.ip(), port),
+        ProbeProtocol::Http { path, has_tls: next.scheme() == "https", headers },
+    )))
+}
+
+async fn get(
+    stream: Box<dyn Stream>,
+    host: &str,
+    path: &str,
+    headers: &[(String, String)],
+) -> Result<Option<String>, Failure> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let defaults = [("host", host), ("user-agent", USER_AGENT), ("accept", "*/*"), ("connection", "close")];
@@ -73,9 +110,15 @@ async fn get(stream: Box<dyn Stream>, host: &str, path: &str, headers: &[(String
     let request = defaults.chain(own).fold(Request::get(path), |request, (name, value)| request.header(name, value));
     let response = sender.send_request(request.body(Full::<Bytes>::default())?).await?;
     let status = response.status();
+    let location =
+        response.headers().get(header::LOCATION).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     // Servers log an error if their client leaves before the body.
     let _ = Limited::new(response.into_body(), MAX_BODY).collect().await;
-    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(BadStatus(status).into()) }
+    match status.as_u16() {
+        301..=303 | 307 | 308 => Ok(location),
+        200..400 => Ok(None),
+        _ => Err(BadStatus(status).into()),
+    }
 }
 
 async fn check_health(stream: TcpStream, host: &str, service: &str) -> Result<(), Failure> {
@@ -109,4 +152,23 @@ fn health_request(service: &str) -> Bytes {
     message.push(length as u8);
     message.extend(service.bytes());
     [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_is_followed_only_on_the_same_host() {
+        let peer = |port| SocketAddr::from(([192, 0, 2, 1], port));
+        let http = |path: &str, has_tls, headers| ProbeProtocol::Http { path: path.to_owned(), has_tls, headers };
+        let host = || vec![("host".to_owned(), "shop.test".to_owned())];
+        let follow = |location| redirected(peer(8000), &http("/app/start", false, host()), location);
+        assert_eq!(follow("login?to=1").unwrap(), Some((peer(8000), http("/app/login?to=1", false, host()))));
+        assert_eq!(follow("https://192.0.2.1").unwrap(), Some((peer(443), http("/", true, Vec::new()))));
+        for elsewhere in ["http://shop.test/", "//192.0.2.2/", "http://localhost/"] {
+            assert_eq!(follow(elsewhere).unwrap(), None);
+        }
+        assert!(follow("ftp://192.0.2.1/").is_err() && follow("http://[").is_err());
+    }
 }

@@ -302,12 +302,13 @@ impl<'a> Boundary<'a> {
         #[rustfmt::skip]
         let Some(PodSetup {
             containers, folders: _, fs_group: _, pull_secrets: _, has_service_links: _, uid: _, annotations: _,
+            deadline: _, has_full_hostname: _,
         }) = spec.task.setup() else { return found };
         for (container, setup) in spec.task.containers().zip(containers) {
             #[rustfmt::skip]
             let ContainerSetup {
                 subpaths, imports: _, variables: _, folder_mounts: _, host_paths: _, pull: _, group: _,
-                refuses_root: _, stdin_once: _, disk_limit: _,
+                refuses_root: _, stdin_once: _, disk_limit: _, rules: _,
             } = setup;
             let outside = container.mounts.iter().filter(|mount| !self.contains_mount(mount));
             found.extend(outside.map(|mount| ContainerPrivilege::Subpath { mount, part: subpaths.get(&mount.target) }));

@@ -84,6 +84,13 @@ impl Worker {
                 None => self.add(task, out),
             }
         }
+        for (id, input) in &set.pod_inputs {
+            if let Some(period) = input.deadline
+                && let Some(machine) = self.machines.get_mut(id)
+            {
+                machine.set_deadline(period);
+            }
+        }
         for id in &set.left {
             if self.machines.get(id).is_some_and(|machine| !machine.has_left()) {
                 self.step(id, TaskEvent::Left, now, out);

@@ -258,10 +258,11 @@ impl<T> Writer<T> {
             let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
             containers.for_each(|container| container.anonymous_volumes.clear());
             reports.iter_mut().for_each(|report| report.status.check = None);
+            reports.iter_mut().filter_map(|report| report.status.pod.as_mut()).for_each(|pod| pod.drop_details());
         }
         reports.iter_mut().for_each(|report| excuse_if_given_up(view, report));
         drop_repeated(view, &mut reports);
-        let parts = reports.chunks(MAX_CHANGES_PER_BATCH).map(|part| Change::SetTaskStatus(part.to_vec()));
+        let parts = reports.chunks(reports_per_change(&reports)).map(|part| Change::SetTaskStatus(part.to_vec()));
         self.queue.extend(split(parts.collect(), ctx.now, self.term).into_iter().map(|batch| (Kind::Reports, batch)));
     }
 
@@ -313,6 +314,14 @@ fn drop_repeated(view: &View, reports: &mut Vec<TaskReport>) {
         }
         changed.contains(&report.task_id)
     });
+}
+
+/// A change must fit into one batch, and a pod's termination messages can make its report 24 KiB long.
+fn reports_per_change(reports: &[TaskReport]) -> usize {
+    const WITH_MESSAGES: usize = 20;
+    let containers = reports.iter().flat_map(|report| &report.status.pod).flat_map(|pod| &pod.containers);
+    let has_messages = containers.flat_map(|container| &container.last_end).any(|end| !end.message.is_empty());
+    if has_messages { WITH_MESSAGES } else { MAX_CHANGES_PER_BATCH }
 }
 
 #[cfg(test)]

@@ -88,6 +88,12 @@ impl Cluster {
         self.store.apply(self.view().index() + 1, 1, &Batch::new(self.now, changes)).unwrap();
     }
 
+    /// Does what the leader does once all managers run this release.
+    pub(crate) fn finish_upgrade(&mut self) {
+        let batch = Batch::new(self.now, Vec::new()).needing(skep_store::Format::NEWEST);
+        self.store.apply(self.view().index() + 1, 1, &batch).unwrap();
+    }
+
     /// Takes an intent through the door.
     pub(crate) fn ask(&mut self, caller: &Caller, intent: &Intent) -> Result<(), Denied> {
         let mut facts = Facts { now: self.now, id: self.ids.next_id(), ..Facts::default() };

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -14,6 +15,7 @@ use crate::secret::SecretBytes;
 
 /// The kernel's limit of one argument or variable.
 pub const MAX_WORD_BYTES: usize = 128 << 10;
+pub const TERMINATION_LOG: &str = "/dev/termination-log";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -27,7 +29,14 @@ pub struct PodSetup {
     pub has_service_links: bool,
     /// The uid of a pod that a user made. That of other pods follows from the task's id.
     pub uid: Option<String>,
+    /// Those that the pod was made with. [`PodInput`] has the present ones.
     pub annotations: Labels,
+    /// The time on its host after which the pod is stopped and fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Duration>,
+    /// True if the kernel's hostname includes the pod's domain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_full_hostname: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +57,36 @@ pub struct ContainerSetup {
     pub stdin_once: bool,
     /// Bytes in its writable layer at which the pod is evicted.
     pub disk_limit: Option<u64>,
+    #[serde(skip_serializing_if = "RunRules::is_default")]
+    pub rules: RunRules,
+}
+
+/// How a container's runs begin and end. Pods of release 0.2 have the defaults, whatever their templates say.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunRules {
+    /// The containers whose first `post_start` hooks hold back its start.
+    pub awaits_hooks_of: Vec<String>,
+    /// The grace periods after a failure of these probes, in place of the pod's.
+    pub startup_grace: Option<Duration>,
+    pub liveness_grace: Option<Duration>,
+    pub message: MessageSource,
+}
+
+impl RunRules {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The origin of the message that a container leaves at its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MessageSource {
+    /// The file in the container, unless it is [`TERMINATION_LOG`].
+    pub path: Option<String>,
+    /// True if the end of the log replaces an empty file after a failure.
+    pub falls_back_to_log: bool,
 }
 
 /// Names a ConfigMap or a Secret.
@@ -176,6 +215,9 @@ pub struct PodInput {
     /// Its containers start without `NET_RAW` unless they add it, because raw frames would pass an egress policy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drops_net_raw: bool,
+    /// Replaces [`PodSetup::deadline`] if a user has changed that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Duration>,
 }
 
 /// The values for one run of a container. They may come from Secrets, so no record has them.

@@ -18,6 +18,18 @@ pub struct PodStatus {
     pub failures: Option<Failures>,
 }
 
+impl PodStatus {
+    /// Removes the parts that a swarm with a manager of release 0.2 does not store.
+    pub fn drop_details(&mut self) {
+        for report in &mut self.containers {
+            report.image_id.clear();
+            if let Some(end) = &mut report.last_end {
+                end.message.clear();
+            }
+        }
+    }
+}
+
 /// The failed pulls, starts and runs in a pod. Each would have ended a plain task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -48,6 +60,9 @@ pub struct ContainerReport {
     pub last_end: Option<RunEnd>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lack: Option<Lack>,
+    /// Only the containers of Kubernetes pods report it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image_id: String,
 }
 
 /// The end of a run, or a start that failed.
@@ -59,6 +74,9 @@ pub struct RunEnd {
     pub at: Timestamp,
     pub code: i64,
     pub cause: String,
+    /// The termination message of a Kubernetes pod's container.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
 }
 
 /// Something without which a container cannot start. It waits for it, which is no failure.

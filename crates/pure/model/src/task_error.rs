@@ -18,3 +18,5 @@ pub const PULL_FAILED: &str = "Failed to pull image";
 pub const NEVER_PULLED: &str = "The pull policy is Never, and the node lacks the image";
 /// The error of a pod that its host has evicted.
 pub const OVER_DISK_LIMIT: &str = "evicted: it has written more than its sizeLimit or ephemeral-storage limit allows";
+/// The error of a pod that has run for longer than its `activeDeadlineSeconds`, in a kubelet's words.
+pub const DEADLINE_EXCEEDED: &str = "Pod was active on the node longer than the specified deadline";

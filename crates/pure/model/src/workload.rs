@@ -236,9 +236,12 @@ impl JobOutcome {
 }
 
 /// The metadata of one pod that a user has changed. The resource has the task's id as its name, and is owned by the
-/// service.
+/// service. That of a user's own pod has the pod's uid as its name, and is owned by its document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodEdit {
+    /// Its present `activeDeadlineSeconds`, if that is not its template's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Duration>,
     pub labels: Labels,
     pub annotations: Labels,
     /// True while the workload's selector does not match the labels. The pod runs on, and another takes its place.

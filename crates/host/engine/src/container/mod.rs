@@ -11,7 +11,7 @@ use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::lifecycle::Hook;
-use skep_model::pod_setup::{FolderMount, FsGroup, Medium};
+use skep_model::pod_setup::{FolderMount, FsGroup, Medium, MessageSource};
 use skep_model::sandbox::{EndpointRequest, Sandbox};
 use skep_model::{ContainerId, Timestamp};
 
@@ -83,6 +83,7 @@ pub struct PlaceSetup {
     pub refuses_root: bool,
     pub has_secret_variables: bool,
     pub disk_limit: Option<u64>,
+    pub message: MessageSource,
 }
 
 /// A file or folder that came with a task's stack: a [`skep_model::shipped::Shipped`] with its archive.
@@ -165,6 +166,9 @@ pub struct ContainerState {
     pub previous_started_at: Timestamp,
     /// True once the `post_start` hooks of a pod's container have succeeded in this run.
     pub has_run_hooks: bool,
+    /// The message that a Kubernetes pod's container has left at the end of this run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub termination_message: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -288,6 +292,12 @@ impl ContainerRecord {
 
     pub fn setup(&self) -> Option<&PlaceSetup> {
         self.pod()?.setup.as_deref()
+    }
+
+    /// The hostname without the domain of its Kubernetes pod.
+    pub(crate) fn short_hostname(&self) -> &str {
+        let hostname = &self.config.hostname;
+        self.setup().and_then(|setup| hostname.strip_suffix(&setup.domain)?.strip_suffix('.')).unwrap_or(hostname)
     }
 
     pub fn pod(&self) -> Option<&PodPlace> {

@@ -33,6 +33,7 @@ mod signal;
 mod socket_mounts;
 mod start;
 mod task_logs;
+mod termination;
 mod validate;
 mod workspace;
 

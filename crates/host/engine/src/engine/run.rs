@@ -196,7 +196,8 @@ impl Engine {
         let read = tokio::time::timeout(DRAIN_TIMEOUT, container.hub.finish());
         let ((), _) = tokio::join!(self.clean_up(container), read);
         self.end_execs(&container.id);
-        let again = self.record_end(container, exit, oom);
+        let message = self.termination_message(container.record(), exit.code != 0).await;
+        let again = self.record_end(container, exit, oom, message);
         // This comes last: if the daemon is killed before it, the next one learns of the end again.
         let _ = connection.forget(container.id.as_str(), "").await;
         container.stdin.set(StdinState::Waiting);
@@ -219,7 +220,7 @@ impl Engine {
     }
 
     /// Records the end. Returns the delay before the next start if the restart policy wants one.
-    fn record_end(&self, container: &Container, exit: Exit, oom: bool) -> Option<Duration> {
+    fn record_end(&self, container: &Container, exit: Exit, oom: bool, message: String) -> Option<Duration> {
         let before = container.record();
         let ran = skep_model::Timestamp(exit.at).since(before.state.started_at);
         let with_host = self.ends_with_host() && restart::restarts_with_host(&before);
@@ -231,6 +232,7 @@ impl Engine {
             r.state.pid = 0;
             r.state.exit_code = exit.code;
             r.state.oom_killed = oom;
+            r.state.termination_message = message;
             r.state.finished_at = skep_model::Timestamp(exit.at);
             if again {
                 r.restart_count += 1;

@@ -312,7 +312,7 @@ impl Engine {
         Ok(SandboxRequest {
             container_id: record.id.clone(),
             container_name: record.name.clone(),
-            hostname: record.config.hostname.clone(),
+            hostname: record.short_hostname().to_owned(),
             domainname: record.setup().map_or(&record.config.domainname, |setup| &setup.domain).clone(),
             mode,
             is_task: record.task.is_some(),

@@ -13,6 +13,9 @@ use crate::observation::{Exit, RETRY_DELAY, ports_awaited};
 
 /// Position of the main container.
 const MAIN: usize = 0;
+/// Limits of the termination message of one container, and of those of a pod together, as in Kubernetes.
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
+const MAX_POD_MESSAGE_BYTES: usize = 12 << 10;
 /// Time that a sidecar gets for its stop signal if the others have used up the shared grace period.
 const LAST_GRACE: Duration = Duration::from_secs(2);
 
@@ -58,12 +61,14 @@ impl PodMachine {
         task.spec.pod.as_ref()?;
         let policies = std::iter::once(None).chain(task.spec.members().iter().map(|member| member.restart));
         let containers = task.spec.lifecycles().zip(task.spec.containers()).zip(policies);
-        let members = containers.map(|((lifecycle, container), own_policy)| {
+        let members = containers.enumerate().map(|(index, ((lifecycle, container), own_policy))| {
+            let setup = task.spec.setup().and_then(|setup| setup.containers.get(index));
             let grace = container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
             Member::new(
                 lifecycle.clone(),
                 policy_in_place(task, lifecycle.role, own_policy),
                 grace,
+                setup.map(|setup| setup.rules.clone()).unwrap_or_default(),
                 task.spec.setup().is_some(),
             )
         });
@@ -92,7 +97,9 @@ impl PodMachine {
     fn observe(&mut self, facts: PodFacts, reported: Option<&PodStatus>) {
         let is_first = !std::mem::replace(&mut self.has_facts, true);
         let counted_until = self.failures.as_ref().filter(|_| is_first).map(|failures| failures.last_at);
-        for (index, facts) in facts.containers.into_iter().enumerate().take(self.members.len()) {
+        let message_bytes = MAX_MESSAGE_BYTES.min(MAX_POD_MESSAGE_BYTES / self.members.len());
+        for (index, mut facts) in facts.containers.into_iter().enumerate().take(self.members.len()) {
+            facts.termination_message = fit_message(&facts.termination_message, message_bytes);
             let member = &mut self.members[index];
             let setback = member.observe(facts, self.ending.is_some());
             if let Some(report) = reported.filter(|_| is_first).and_then(|status| status.containers.get(index)) {
@@ -223,13 +230,15 @@ impl PodMachine {
             lost.into_iter().for_each(|fault| member.blame(fault));
             return once(&mut member.run.has_ordered_kill, Action::Kill);
         }
-        let drain = match &self.ending {
+        let stop = match &self.ending {
             Some(_) if is_needed => return Vec::new(),
-            Some(ending) => ending.drain,
-            None if member.run.fault.is_some() => Duration::ZERO,
+            Some(ending) => Action::Stop { drain: ending.drain, grace: member.grace },
+            None if member.run.fault.is_some() => {
+                Action::Stop { drain: Duration::ZERO, grace: member.grace_after_fault() }
+            }
             None => return member.next_checks(),
         };
-        once(&mut member.run.has_ordered_stop, Action::Stop { drain, grace: member.grace })
+        once(&mut member.run.has_ordered_stop, stop)
     }
 
     /// Returns the next action for the pod as a whole. `orders` are those just made for its containers.
@@ -266,7 +275,11 @@ impl PodMachine {
 
     fn awaited_by<'a>(&'a self, member: &'a Member) -> Option<&'a str> {
         let unmet = self.dependencies(member).find(|(other, wait)| !other.satisfies(*wait));
-        unmet.map(|(other, _)| other.lifecycle.name.as_str())
+        let holds_back = |other: &&Member| {
+            member.rules.awaits_hooks_of.contains(&other.lifecycle.name) && other.has_first_hooks_ahead()
+        };
+        let awaited = unmet.map(|(other, _)| other).or_else(|| self.members.iter().find(holds_back));
+        awaited.map(|other| other.lifecycle.name.as_str())
     }
 
     fn lost_requirement<'a>(&'a self, member: &'a Member) -> Option<&'a str> {
@@ -322,6 +335,10 @@ impl PodMachine {
         Some(ending.exit.clone().or_else(|| self.verdict()).unwrap_or_default())
     }
 
+    pub(crate) fn is_ending(&self) -> bool {
+        self.ending.is_some()
+    }
+
     pub(crate) fn has_facts(&self) -> bool {
         self.has_facts
     }
@@ -350,4 +367,11 @@ impl PodMachine {
         let status = PodStatus { sequence: 0, is_ready, is_serving, containers, failures: self.failures.clone() };
         (status, trouble.unwrap_or_default())
     }
+}
+
+/// Cuts a message to its limit. Control characters other than white space go, because JSON takes six bytes for each.
+fn fit_message(text: &str, limit: usize) -> String {
+    let mut text = text.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\r' | '\t'), "");
+    text.truncate(text.floor_char_boundary(limit));
+    text
 }

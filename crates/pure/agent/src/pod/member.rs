@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::lifecycle::{ContainerRole, Lifecycle, ProbeKind, WaitUntil};
+use skep_model::pod_setup::RunRules;
 use skep_model::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
 use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task};
 use skep_model::time::in_words;
@@ -67,6 +68,7 @@ pub(super) enum Step {
 pub(super) struct Member {
     pub(super) lifecycle: Lifecycle,
     pub(super) grace: Duration,
+    pub(super) rules: RunRules,
     pub(super) facts: RunFacts,
     pub(super) step: Step,
     pub(super) run: Run,
@@ -98,8 +100,15 @@ pub(super) struct Run {
 pub(super) type Setback = (Timestamp, String);
 
 impl Member {
-    pub(super) fn new(lifecycle: Lifecycle, restart: RestartPolicy, grace: Duration, restarts_at_once: bool) -> Self {
+    pub(super) fn new(
+        lifecycle: Lifecycle,
+        restart: RestartPolicy,
+        grace: Duration,
+        rules: RunRules,
+        restarts_at_once: bool,
+    ) -> Self {
         Self {
+            rules,
             lifecycle,
             grace,
             facts: RunFacts::default(),
@@ -126,7 +135,10 @@ impl Member {
         self.facts = facts;
         if let (Process::Exited { exit, at }, Step::Running) = (&self.facts.process, &self.step) {
             let cause = self.run.fault.as_ref().unwrap_or(&exit.cause);
-            self.last_end = Some(run_end(self.facts.started_at, *at, exit.code, cause));
+            self.last_end = Some(RunEnd {
+                message: self.facts.termination_message.clone(),
+                ..run_end(self.facts.started_at, *at, exit.code, cause)
+            });
         }
         match (self.facts.process.clone(), &self.step) {
             (Process::NoContainer, Step::Ended(_) | Step::Failed(_)) if is_ending => {}
@@ -246,6 +258,20 @@ impl Member {
             || matches!(self.facts.process, Process::Running { has_run_hooks: true, .. })
     }
 
+    /// Whether its first `post_start` hooks are yet to end. A container that cannot start holds no other back.
+    pub(super) fn has_first_hooks_ahead(&self) -> bool {
+        let is_untroubled = self.last_end.is_none() && self.lack.is_none() && self.run.fault.is_none();
+        is_untroubled && !self.has_run_hooks()
+    }
+
+    /// The grace period of a stop for a fault. A probe can have its own.
+    pub(super) fn grace_after_fault(&self) -> Duration {
+        let periods =
+            [(ProbeKind::Startup, self.rules.startup_grace), (ProbeKind::Liveness, self.rules.liveness_grace)];
+        let failed = periods.into_iter().find(|(kind, _)| self.run.probers[*kind as usize].has_passed == Some(false));
+        failed.and_then(|(_, grace)| grace).unwrap_or(self.grace)
+    }
+
     fn passes(&self, kind: ProbeKind) -> bool {
         self.lifecycle.probe(kind).is_none() || self.run.probers[kind as usize].has_passed == Some(true)
     }
@@ -312,6 +338,7 @@ impl Member {
             has_started: self.has_started(),
             last_end: self.last_end.clone(),
             lack: self.lack.clone(),
+            image_id: self.facts.image_id.clone(),
         }
     }
 
@@ -332,5 +359,5 @@ impl Member {
 }
 
 fn run_end(started_at: Timestamp, at: Timestamp, code: i64, cause: &str) -> RunEnd {
-    RunEnd { started_at, at, code, cause: format!("{cause:.MAX_REASON$}") }
+    RunEnd { started_at, at, code, cause: format!("{cause:.MAX_REASON$}"), message: String::new() }
 }

@@ -36,6 +36,9 @@ pub struct RunFacts {
     pub process: Process,
     pub started_at: Timestamp,
     pub previous_started_at: Timestamp,
+    /// Only the containers of Kubernetes pods have these two.
+    pub image_id: String,
+    pub termination_message: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

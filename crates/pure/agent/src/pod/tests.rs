@@ -4,10 +4,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use skep_model::assignment::{AssignmentSet, Guard};
-use skep_model::lifecycle::ContainerRole;
+use skep_model::lifecycle::{ContainerRole, Hook};
 use skep_model::pod::labels::PodLabels;
+use skep_model::pod_setup::{ContainerSetup, PodSetup};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{PodMember, RestartCondition, RestartPolicy, Task, TaskState};
+use skep_model::task_error::DEADLINE_EXCEEDED;
 
 use super::*;
 use crate::task::{Effect, TaskEvent};
@@ -380,4 +382,54 @@ fn a_deletion_sets_the_grace_period_and_a_second_one_shortens_it() {
     host.does(2, "");
     host.does(2, "kill web, kill peer");
     assert_eq!(host.task.status.state, TaskState::Shutdown);
+}
+
+fn setup_of(task: &mut Task) -> &mut PodSetup {
+    let setup = Arc::make_mut(&mut task.spec).pod.as_mut().unwrap().setup.get_or_insert_default();
+    setup.containers.resize(2, ContainerSetup::default());
+    setup
+}
+
+#[test]
+fn a_pod_fails_at_its_deadline_across_a_daemons_restart_and_without_an_image() {
+    for (failing, starts, stops) in [("", "start web, start peer", "stop web, stop peer"), ("pull", "", "")] {
+        let mut task = kubernetes_pod(RestartCondition::Any);
+        setup_of(&mut task).deadline = Some(Duration::from_secs(30));
+        let mut host = Host::new(task, &[failing]);
+        host.does(20, starts);
+        host.restart_daemon();
+        host.does(8, "");
+        assert!(!host.task.status.state.is_terminal());
+        host.does(2, stops);
+        assert_eq!((host.task.status.state, &*host.task.status.error), (TaskState::Failed, DEADLINE_EXCEEDED));
+    }
+}
+
+#[test]
+fn a_hook_holds_back_the_next_container() {
+    let mut task = kubernetes_pod(RestartCondition::Any);
+    Arc::make_mut(&mut task.spec).pod.as_mut().unwrap().main.post_start.push(Hook::default());
+    setup_of(&mut task).containers[1].rules.awaits_hooks_of.push("web".to_owned());
+    Host::new(task, &[]).does(1, "start web, hook web, start peer");
+}
+
+#[test]
+fn a_failed_probe_has_its_own_grace_period() {
+    let mut task = pod(&[("probe.liveness", "tcp://:80")]);
+    setup_of(&mut task).containers[0].rules.liveness_grace = Some(Duration::from_secs(3));
+    Host::new(task, &["liveness", "stop"]).does(30, "start web, web ignores 3s");
+}
+
+#[test]
+fn a_termination_message_is_cut_and_not_repeated_to_a_leader_that_drops_it() {
+    let mut host = Host::new(kubernetes_pod(RestartCondition::Any), &[]);
+    host.facts.containers[0].termination_message = "\0€".repeat(2000);
+    host.exit("web", 1);
+    host.pass(2);
+    let status = host.task.status.pod.as_mut().unwrap();
+    assert_eq!(status.containers[0].last_end.as_ref().unwrap().message, "€".repeat(1365));
+    status.drop_details();
+    let reports = host.reports;
+    host.pass(5);
+    assert_eq!(host.reports, reports);
 }

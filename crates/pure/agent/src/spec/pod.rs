@@ -86,6 +86,9 @@ fn adapt_to_setup(task: &Task, name: &str, plan: &mut ContainerPlan) {
         let hostname =
             task.pod_name().filter(|_| identity.hostname.is_empty()).unwrap_or_else(|| identity.hostname.clone());
         format!("{hostname:.MAX_HOSTNAME$}").trim_end_matches(['-', '.']).clone_into(&mut plan.config.hostname);
+        if setup.has_full_hostname {
+            plan.config.hostname = format!("{}.{}", plan.config.hostname, domain(task));
+        }
     }
     // Unlike Docker's `--cpus`, a limit may be higher than the host's number of CPUs.
     let host = &mut plan.host_config;

@@ -1,6 +1,7 @@
 //! The transitions of a task's state machine.
 
 mod check;
+mod deadline;
 mod pod;
 
 use std::time::Duration;
@@ -9,7 +10,7 @@ use skep_model::Timestamp;
 use skep_model::service::PortConfig;
 use skep_model::task::{ContainerStatus, Task, TaskState, TaskStatus};
 use skep_model::task_end::LOST_WITH_HOST;
-use skep_model::task_error::UNHEALTHY;
+use skep_model::task_error::{DEADLINE_EXCEEDED, UNHEALTHY};
 
 use super::{
     ContainerFacts, DRAIN, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
@@ -64,6 +65,7 @@ pub struct TaskMachine {
     pod: Option<Box<PodMachine>>,
     pacing: pod::Pacing,
     checks: check::Checks,
+    deadline: deadline::Deadline,
 }
 
 impl TaskMachine {
@@ -72,6 +74,7 @@ impl TaskMachine {
             pod: PodMachine::of(&task),
             pacing: pod::Pacing::default(),
             checks: check::Checks::default(),
+            deadline: deadline::Deadline::of(&task),
             task,
             phase: Phase::Observing,
             withdrawn: false,
@@ -135,7 +138,7 @@ impl TaskMachine {
 
     /// Time at which the machine needs a [`TaskEvent::Due`].
     pub fn wake_at(&self) -> Option<Timestamp> {
-        earlier(self.wake_at, self.pod_wake_at())
+        earlier(earlier(self.wake_at, self.pod_wake_at()), self.deadline_at())
     }
 
     /// Starts with an observation. The caller calls this once, after `new`.
@@ -150,6 +153,7 @@ impl TaskMachine {
         self.advance_pod(now, out);
         debug_assert!(self.task.status.state >= state_before, "a task's status fell from {state_before:?}: {self:?}");
         self.assert_consistent(&out[earlier_effects..]);
+        self.enforce_deadline(now, out);
     }
 
     /// Checks what must hold after every event, in tests and in the simulator. `effects` are those of the event.
@@ -247,7 +251,13 @@ impl TaskMachine {
     /// Whether the leader has a status that this machine has not reported. For a pod it may be an earlier daemon's.
     fn is_behind(&self, known: &TaskStatus) -> bool {
         let own = &self.task.status;
-        let has_other_pod = known.sequence() >= own.sequence() && known.pod != own.pod;
+        // During an upgrade the leader stores less than was reported, and would do so with each repetition.
+        let is_abridged = || {
+            let mut abridged = own.pod.clone();
+            abridged.iter_mut().for_each(|pod| pod.drop_details());
+            known.pod == abridged
+        };
+        let has_other_pod = known.sequence() >= own.sequence() && known.pod != own.pod && !is_abridged();
         known.state > own.state || (known.state == own.state && has_other_pod)
     }
 
@@ -258,11 +268,11 @@ impl TaskMachine {
     }
 
     fn may_have_clients(&self) -> bool {
-        self.has_served() && !self.left && !self.withdrawn && !self.is_evicted()
+        self.has_served() && !self.left && !self.withdrawn && !self.is_evicted() && !self.deadline.has_passed
     }
 
     fn must_stop(&self) -> bool {
-        self.withdrawn || self.is_evicted() || !self.task.is_wanted()
+        self.withdrawn || self.is_evicted() || self.deadline.has_passed || !self.task.is_wanted()
     }
 
     /// Takes the next step of the present phase, if there is one.
@@ -513,6 +523,8 @@ impl TaskMachine {
     }
 
     fn end(&mut self, state: TaskState, message: &str, error: &str, now: Timestamp, out: &mut Vec<Effect>) {
+        let (state, error) =
+            if self.deadline.has_passed { (TaskState::Failed, DEADLINE_EXCEEDED) } else { (state, error) };
         self.report(state, message, error, now, out);
         self.ended(now, out);
     }

@@ -40,11 +40,12 @@ impl PodInputs {
 }
 
 fn input(view: &View, node: &Node, task: &Task, setup: &PodSetup) -> PodInput {
-    let edit = view.get::<PodEdit>(task.id.as_str());
+    let edit = view.get::<PodEdit>(setup.uid.as_deref().unwrap_or(task.id.as_str())).map(|stored| stored.spec);
     let token = setup.has_token().then(|| pod_token(view, task)).flatten();
     PodInput {
         labels: view.pod_labels(task),
-        annotations: edit.map_or(&setup.annotations, |edit| &edit.spec.annotations).clone(),
+        annotations: edit.map_or(&setup.annotations, |edit| &edit.annotations).clone(),
+        deadline: edit.and_then(|edit| edit.deadline),
         token: SecretBytes(token.map_or_else(Vec::new, String::into_bytes)),
         node_name: node.kubernetes_name(),
         node_address: node.status.vtep().map_or_else(String::new, |address| address.to_string()),

@@ -8,6 +8,7 @@ mod explain;
 mod full_disk;
 mod groups;
 mod moves;
+mod named_node;
 mod priority;
 mod spread;
 mod taints;
@@ -114,13 +115,15 @@ pub(crate) fn assign(view: &View, now: Timestamp, isolation: &Isolation) -> Vec<
     // The homes come first, so that no task is assigned without them if the decision needs several log entries.
     let homes = new_homes.into_iter().filter_map(|(name, node)| with_volumes::give_home(view, &name, node));
     homes
-        .chain(waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(&nodes, task, outcome?)))
+        .chain(
+            waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(view, &nodes, task, outcome?, now)),
+        )
         .chain(priority::changes(view, &evictions, now))
         .collect()
 }
 
 /// `None` if the task already has this remark.
-fn change(nodes: &NodeLoads, task: &Task, outcome: Outcome) -> Option<Change> {
+fn change(view: &View, nodes: &NodeLoads, task: &Task, outcome: Outcome, now: Timestamp) -> Option<Change> {
     let task_id = task.id.clone();
     match outcome {
         Outcome::Placed(node, generic) => {
@@ -132,6 +135,9 @@ fn change(nodes: &NodeLoads, task: &Task, outcome: Outcome) -> Option<Change> {
             error: String::new(),
         }),
         Outcome::Waits(explanation) => {
+            if let Some(rejection) = named_node::rejection(view, nodes, task, now) {
+                return Some(rejection);
+            }
             let error = match explanation.as_str() {
                 "" => "no suitable node".to_owned(),
                 text => format!("no suitable node ({text})"),

@@ -3,6 +3,10 @@
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only, Refused};
 
+/// The usual names of runtimes that isolate a container as skep's does.
+const PLAIN_RUNTIMES: &[&str] =
+    &["runc", "crun", "youki", "nvidia", "nvidia-cdi", "nvidia-experimental", "nvidia-legacy"];
+
 pub(crate) const FIELDS: Fields = &[
     ("containers initContainers", Like(CONTAINER)),
     ("initContainers.restartPolicy", Only(&["Always"], "use the pod's restartPolicy")),
@@ -14,15 +18,17 @@ pub(crate) const FIELDS: Fields = &[
     ("securityContext", Like(SECURITY)),
     ("securityContext", Like(POD_SECURITY)),
     ("priority preemptionPolicy", NoEffect("the PriorityClass decides")),
-    ("activeDeadlineSeconds", Refused("use that of a Job")),
+    ("activeDeadlineSeconds setHostnameAsFQDN", Done),
     ("ephemeralContainers", Refused("use `kubectl exec`, or `kubectl debug --copy-to`")),
     ("hostUsers", Done),
     ("hostnameOverride", Refused("use hostname")),
-    ("setHostnameAsFQDN", Only(&["false"], "`hostname -f` gives the full name")),
     ("os.name", Only(&["linux"], "all nodes run Linux")),
     ("overhead resources resourceClaims", Refused("use the requests and limits of the containers")),
     ("readinessGates", Refused("use a readinessProbe")),
-    ("runtimeClassName", Refused("remove it: skep has one runtime, which also gives GPUs")),
+    (
+        "runtimeClassName",
+        Only(PLAIN_RUNTIMES, "another runtime may be a sandbox: remove it to share the node's kernel"),
+    ),
     ("schedulerName", Only(&["default-scheduler"], "skep has one scheduler")),
     ("schedulingGates", Refused("create the pod when it may run")),
 ];
@@ -38,14 +44,14 @@ const CONTAINER: Fields = &[
     ("restartPolicy restartPolicyRules", Refused("use the pod's restartPolicy")),
     ("securityContext", Like(SECURITY)),
     ("securityContext", Like(CONTAINER_SECURITY)),
-    ("terminationMessagePath terminationMessagePolicy", NoEffect("`kubectl logs --previous` shows the last run")),
+    ("terminationMessagePath terminationMessagePolicy", Done),
     ("volumeDevices", Refused("use volumeMounts")),
 ];
 
 const PROBE: Fields = &[
     ("exec httpGet tcpSocket grpc", Done),
     ("initialDelaySeconds periodSeconds timeoutSeconds successThreshold failureThreshold", Done),
-    ("terminationGracePeriodSeconds", NoEffect("the pod's grace period applies")),
+    ("terminationGracePeriodSeconds", Done),
 ];
 
 /// The settings that both a pod and a container have.
@@ -54,7 +60,7 @@ const SECURITY: Fields = &[
     ("seccompProfile.type", Only(&["RuntimeDefault", "Unconfined"], "set the daemon's seccomp-profile")),
     ("seccompProfile.localhostProfile", Refused("set the daemon's seccomp-profile")),
     ("appArmorProfile", Done),
-    ("seLinuxOptions", Refused("use capabilities and seccomp")),
+    ("seLinuxOptions", NoEffect("containers get no SELinux labels, as with a kubelet on a host without SELinux")),
     ("windowsOptions", NoEffect("all nodes run Linux")),
 ];
 
@@ -76,11 +82,18 @@ const VOLUME: Fields = &[
     ("projected.sources.serviceAccountToken.audience", Refused("only skep's API accepts a pod's token")),
     ("projected.sources.serviceAccountToken.expirationSeconds", NoEffect("the token ends with its pod")),
     ("projected.sources.clusterTrustBundle projected.sources.podCertificate", Refused("use a ConfigMap or Secret")),
-    ("ephemeral", Refused("use an emptyDir")),
+    ("ephemeral.volumeClaimTemplate.metadata", NoEffect("the volume is a folder of the pod, without a claim")),
+    ("ephemeral.volumeClaimTemplate.spec", Like(EPHEMERAL_CLAIM)),
     ("gitRepo", Refused("clone into an emptyDir in an init container")),
     (
         "csi awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker gcePersistentDisk glusterfs \
          iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume",
         Refused("use a PersistentVolumeClaim, or nfs"),
     ),
+];
+
+const EPHEMERAL_CLAIM: Fields = &[
+    ("accessModes resources storageClassName", NoEffect("the volume is a folder on the node's disk, without a limit")),
+    ("volumeMode", Only(&["Filesystem"], "volumes are folders")),
+    ("dataSource dataSourceRef selector volumeName volumeAttributesClassName", Refused("use a PersistentVolumeClaim")),
 ];

@@ -73,7 +73,7 @@ impl<'a> Container<'a> {
         let mut status = json!({
             "name": self.name,
             "image": self.image,
-            "imageID": "",
+            "imageID": report.image_id,
             "ready": self.is_ready(task),
             "started": report.has_started,
             "restartCount": report.restarts,
@@ -118,7 +118,7 @@ fn implied_report(task: &Task, role: ContainerRole) -> ContainerReport {
     let status = &task.status;
     let started_at = task.ran_since.unwrap_or(status.at);
     let code = status.container.as_ref().map_or(0, |container| container.exit_code);
-    let end = RunEnd { started_at, at: status.at, code, cause: status.error.clone() };
+    let end = RunEnd { started_at, at: status.at, code, cause: status.error.clone(), message: String::new() };
     let (phase, last_end) = match status.state {
         TaskState::Starting if task.spec.pod.is_none() => (ContainerPhase::Starting, None),
         TaskState::Running if role != ContainerRole::Init => (ContainerPhase::Ready, None),
@@ -153,8 +153,9 @@ fn terminated(end: &RunEnd) -> Value {
         "startedAt": meta::time(started_at),
         "finishedAt": meta::time(end.at),
     });
-    if !end.cause.is_empty() {
-        state["message"] = end.cause.as_str().into();
+    // Programs parse the container's own message, so nothing is added to it.
+    if let Some(message) = [&end.message, &end.cause].into_iter().find(|text| !text.is_empty()) {
+        state["message"] = message.as_str().into();
     }
     json!({"terminated": state})
 }

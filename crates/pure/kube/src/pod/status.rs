@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_model::Timestamp;
 use skep_model::network::HOST;
 use skep_model::task::{ResourceRequirements, Task, TaskState};
-use skep_model::task_error::OVER_DISK_LIMIT;
+use skep_model::task_error::{DEADLINE_EXCEEDED, OVER_DISK_LIMIT};
 use skep_store::View;
 
 use super::states::Container;
@@ -42,8 +42,10 @@ pub(crate) fn add_status(view: &View, task: &Task, pod: &mut Value) {
     if task.status.state.is_terminal() && !error.is_empty() {
         status["message"] = error.into();
     }
-    if error == OVER_DISK_LIMIT {
-        status["reason"] = "Evicted".into();
+    match error {
+        OVER_DISK_LIMIT => status["reason"] = "Evicted".into(),
+        DEADLINE_EXCEEDED => status["reason"] = "DeadlineExceeded".into(),
+        _ => {}
     }
     pod["status"] = status;
 }

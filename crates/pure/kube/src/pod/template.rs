@@ -11,9 +11,9 @@ use skep_model::pod_setup::{DataRef, FsGroup, PodSetup};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Pod, PodMember, RestartCondition, RestartPolicy};
 
-use super::values::{account, number};
+use super::values::{account, containers, deadline, number, requested};
 use super::volumes::Volumes;
-use super::{container, network};
+use super::{container, network, run_rules};
 use crate::json::Json;
 use crate::placement;
 use crate::write::Write;
@@ -41,6 +41,9 @@ pub(crate) fn compile(
         return Err(write.invalid(below(&place, "containers"), format!("a pod has 1 to {MAX_CONTAINERS} containers")));
     }
 
+    if setup.deadline.is_some() && !path.is_empty() && restart_condition(pod) == RestartCondition::Any {
+        return Err(write.invalid(below(&place, "activeDeadlineSeconds"), "only a Pod or a Job's template can have it"));
+    }
     let has_token = [pod, &account].iter().find_map(|object| object["automountServiceAccountToken"].as_bool());
     let mut volumes =
         Volumes { write, pod, place: &place, naming: &identity.naming, claim_templates, folders: Vec::new() };
@@ -71,11 +74,14 @@ pub(crate) fn compile(
                 _ => ContainerRole::Init,
             };
             member.lifecycle.after = dependencies(&members);
+            own.rules = run_rules::compile(given, &members);
             members.push(member);
             setup.containers.push(own);
         }
     }
     setup.folders = volumes.folders;
+    run_rules::spare_older_pods(write, &identity, &mut setup);
+    warn_of_differences(write, pod);
     if pod["shareProcessNamespace"].is_true() {
         share_processes(pod, &mut members).map_err(|why| write.invalid(below(&place, "shareProcessNamespace"), why))?;
     }
@@ -84,6 +90,17 @@ pub(crate) fn compile(
     network::compile(write, pod, &place, &mut spec)?;
     placement::compile(write, template, path, &mut spec)?;
     Ok(spec)
+}
+
+fn warn_of_differences(write: &mut Write<'_>, pod: &Value) {
+    let has_label = |holder: &Value| !holder["securityContext"]["seLinuxOptions"].text_map().is_empty();
+    if containers(pod).chain([pod]).any(has_label) {
+        write.warn("seLinuxOptions have no effect: skep gives containers no SELinux labels");
+    }
+    let has_gpu = containers(pod).any(|given| !requested(given, "nvidia.com/gpu").is_null());
+    if pod["runtimeClassName"].text().starts_with("nvidia") && !has_gpu {
+        write.warn("the runtimeClassName alone gives no GPU: add nvidia.com/gpu to a container's limits");
+    }
 }
 
 fn below(path: &str, field: &str) -> String {
@@ -120,6 +137,8 @@ fn setup(template: &Value, identity: &PodIdentity, account: &Value) -> PodSetup 
         pull_secrets: holder["imagePullSecrets"].items().iter().map(pull_secret).collect(),
         has_service_links: pod["enableServiceLinks"] != false,
         uid: uid.map(str::to_owned),
+        deadline: deadline(pod),
+        has_full_hostname: pod["setHostnameAsFQDN"].is_true() && !identity.subdomain.is_empty(),
         annotations: template["metadata"]["annotations"].text_map(),
         ..PodSetup::default()
     }

@@ -20,6 +20,10 @@ pub(super) fn seconds(value: &Value, default: u64) -> Duration {
     Duration::from_secs(value.as_u64().unwrap_or(default).min(MAX_SECONDS))
 }
 
+pub(crate) fn deadline(pod: &Value) -> Option<Duration> {
+    pod.get("activeDeadlineSeconds").map(|given| seconds(given, MAX_SECONDS))
+}
+
 pub(super) fn absolute(path: &str) -> String {
     clean(&format!("/{path}"))
 }

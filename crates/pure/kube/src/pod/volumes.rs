@@ -138,6 +138,7 @@ impl Volumes<'_> {
                 ..Mount::default()
             }),
             "hostPath" => host_path(given).map_err(invalid)?,
+            "ephemeral" => Source::Folder(self.add_folder(name, Medium::Disk { limit: None }, Vec::new())),
             "emptyDir" => {
                 let limit = quantity::units(&given["sizeLimit"]).filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
                 let medium =

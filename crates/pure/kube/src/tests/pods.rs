@@ -1,13 +1,16 @@
 //! PodSpecs, ConfigMaps and Secrets, from the request to what a host resolves.
 
+use std::time::Duration;
+
 use serde_json::json;
 use skep_agent::spec::values::PodValues;
 use skep_control::dispatch::assignments;
 use skep_model::assignment::TaskReport;
 use skep_model::data_set::DataSet;
-use skep_model::pod_setup::RunValues;
+use skep_model::pod_setup::{PodInput, RunValues};
 use skep_model::pod_status::{ContainerPhase, ContainerReport, PodStatus, RunEnd};
 use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::task_error::DEADLINE_EXCEEDED;
 use skep_store::Change;
 
 use crate::json::Json;
@@ -192,4 +195,99 @@ fn the_table_shows_the_progress_of_init_containers_and_crashes() {
         let cells = Vec::from_iter(pod::COLUMNS[..3].iter().map(|column| (column.cell)(&shown, now).text().to_owned()));
         assert_eq!(format!("{} {}", shown["status"]["phase"].text(), cells.join(" ")), wanted);
     }
+}
+
+fn input(cluster: &Cluster) -> PodInput {
+    let task = task(cluster);
+    assignments(cluster.view(), task.node_id.as_ref().unwrap()).pod_inputs[&task.id].clone()
+}
+
+fn stateful_set(of_container: &str, of_pod: &str) -> String {
+    let pod = crate::testing::yaml(&manifest(of_container, of_pod));
+    let spec = json!({"selector": {"matchLabels": {"app": "shop"}}, "template": {"metadata": pod["metadata"], "spec": pod["spec"]}});
+    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec}).to_string()
+}
+
+#[test]
+fn changed_annotations_reach_the_host_of_any_pod() {
+    for (given, name) in [(manifest("", ""), "web"), (stateful_set("", ""), "db-0")] {
+        let mut cluster = Cluster::new();
+        cluster.apply(&given).unwrap();
+        cluster.settle();
+        let id = task(&cluster).id.clone();
+        for role in [Some("primary"), None] {
+            cluster.patch("pods", "default", name, json!({"metadata": {"annotations": {"role": role}}})).unwrap();
+            cluster.settle();
+            assert_eq!(input(&cluster).annotations.get("role").map(String::as_str), role);
+        }
+        assert_eq!(task(&cluster).id, id);
+    }
+}
+
+#[test]
+fn a_running_pods_deadline_only_shrinks_and_the_pod_stays_failed() {
+    for of_pod in ["", "restartPolicy: Never, activeDeadlineSeconds: 60"] {
+        let mut cluster = running("", of_pod);
+        let task_id = task(&cluster).id.clone();
+        let mut set = |seconds: Option<u64>| {
+            cluster.patch("pods", "default", "web", json!({"spec": {"activeDeadlineSeconds": seconds}}))
+        };
+        set(Some(5)).unwrap();
+        assert_eq!([set(Some(6)), set(None)].map(|refused| refused.unwrap_err().code()), [422, 422]);
+        cluster.settle();
+        assert_eq!(input(&cluster).deadline, Some(Duration::from_secs(5)));
+
+        let status = TaskStatus { state: TaskState::Failed, error: DEADLINE_EXCEEDED.into(), ..TaskStatus::default() };
+        cluster.commit(vec![Change::SetTaskStatus(vec![TaskReport { task_id, status }])]);
+        cluster.now = cluster.now.plus(Duration::from_hours(1));
+        cluster.settle();
+        let status = &cluster.get("pods", "default", "web").unwrap()["status"];
+        assert_eq!([&status["phase"], &status["reason"]], ["Failed", "DeadlineExceeded"]);
+    }
+    assert_eq!(Cluster::new().apply(&stateful_set("", "activeDeadlineSeconds: 5")).unwrap_err().code(), 422);
+}
+
+#[test]
+fn harmless_runtimes_and_labels_pass_and_a_sandbox_is_refused() {
+    for (of_pod, warnings) in [
+        ("runtimeClassName: runc, securityContext: {seLinuxOptions: {}}", Some(0)),
+        ("runtimeClassName: nvidia", Some(1)),
+        ("securityContext: {seLinuxOptions: {level: s0}}", Some(1)),
+        ("runtimeClassName: gvisor", None),
+        ("runtimeClassName: kata-nvidia-gpu", None),
+    ] {
+        let mut cluster = Cluster::new();
+        let is_accepted = cluster.apply(&manifest("", of_pod)).is_ok();
+        assert_eq!(is_accepted.then_some(cluster.warnings.len()), warnings, "{of_pod}");
+    }
+}
+
+#[test]
+fn an_unchanged_manifest_keeps_the_pods_that_lack_its_run_rules() {
+    let apply = |cluster: &mut Cluster, of_pod: &str| {
+        cluster.apply(&stateful_set("terminationMessagePolicy: FallbackToLogsOnError", of_pod)).unwrap();
+        cluster.settle();
+        let task = task(cluster);
+        (task.id.clone(), task.spec.setup().unwrap().containers[0].rules.message.falls_back_to_log)
+    };
+    let mut cluster = Cluster::new();
+    let (id, _) = apply(&mut cluster, "");
+    cluster.finish_upgrade();
+    assert_eq!(apply(&mut cluster, ""), (id, false));
+    assert!(apply(&mut cluster, "enableServiceLinks: false").1);
+}
+
+#[test]
+fn a_sets_pod_fails_and_is_made_again_while_its_named_node_lacks_the_port() {
+    let port = "ports: [{containerPort: 80, hostPort: 8080}]";
+    let mut cluster = running(port, "nodeName: node2");
+    let phase = |cluster: &Cluster| cluster.get("pods", "default", "db-0").unwrap()["status"]["phase"].clone();
+    cluster.apply(&stateful_set(port, "nodeName: node2")).unwrap();
+    cluster.settle();
+    assert_eq!(phase(&cluster), "Failed");
+    cluster.delete("pods", "default", "web").unwrap();
+    cluster.settle();
+    cluster.now = cluster.now.plus(Duration::from_secs(10));
+    cluster.settle();
+    assert_eq!(phase(&cluster), "Running");
 }

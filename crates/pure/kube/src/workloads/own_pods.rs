@@ -4,13 +4,16 @@ use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, ServiceSpec};
-use skep_model::workload::{OrdinalRules, RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::workload::{OrdinalRules, PodEdit, RolloutRules, RolloutStrategy, WorkloadRules};
 
 use super::service::Shape;
 use super::{history, service};
 use crate::json::Json;
 use crate::names;
+use crate::pod::deadline;
 use crate::write::Write;
+
+const DEADLINE: &str = "activeDeadlineSeconds";
 
 pub(super) fn compile(write: &mut Write<'_>, pod: &Value) -> Result<ServiceSpec, Status> {
     if let Some(set) = set_of(pod.name()).filter(|set| write.document("statefulsets", pod.namespace(), set).is_some()) {
@@ -19,11 +22,16 @@ pub(super) fn compile(write: &mut Write<'_>, pod: &Value) -> Result<ServiceSpec,
     let first = first_template(write);
     let mut template = service::canonical(&json!({"metadata": {"uid": pod["metadata"]["uid"]}, "spec": pod["spec"]}));
     if let Some(first) = &first {
-        // Neither new labels nor the node that the API shows may replace the task.
+        // Neither new metadata, a new deadline nor the node that the API shows may replace the task.
         template["metadata"] = first["metadata"].clone();
         if first["spec"]["nodeName"].is_null() {
             template["spec"].remove_member("nodeName");
         }
+        match first["spec"].get(DEADLINE) {
+            Some(seconds) => template["spec"][DEADLINE] = seconds.clone(),
+            None => _ = template["spec"].remove_member(DEADLINE),
+        }
+        record_edit(write, pod, first)?;
     } else {
         for key in ["labels", "annotations"] {
             template["metadata"][key] = json!(pod["metadata"][key].text_map());
@@ -42,6 +50,24 @@ pub(super) fn compile(write: &mut Write<'_>, pod: &Value) -> Result<ServiceSpec,
     };
     let naming = PodNaming::Fixed(pod.name().to_owned());
     service::compile(write, pod, Shape { template, path: "", naming, mode, rules })
+}
+
+/// Stores for the pod's host the annotations and the deadline, once they differ from those of the `first` template.
+fn record_edit(write: &mut Write<'_>, pod: &Value, first: &Value) -> Result<(), Status> {
+    let uid = pod["metadata"]["uid"].text();
+    let stored = write.view.get::<PodEdit>(uid).map(|stored| stored.spec);
+    let (original, wanted) = (deadline(&first["spec"]), deadline(&pod["spec"]));
+    let present = stored.and_then(|edit| edit.deadline).or(original);
+    if present.is_some_and(|present| wanted.is_none_or(|wanted| wanted > present)) {
+        return Err(write.invalid(format!("spec.{DEADLINE}"), "must be less than or equal to previous value"));
+    }
+    let mut annotations = pod["metadata"]["annotations"].text_map();
+    annotations.remove(history::LAST_APPLIED);
+    let deadline = if wanted == original { None } else { wanted };
+    if stored.is_some() || deadline.is_some() || annotations != first["metadata"]["annotations"].text_map() {
+        write.put(uid, PodEdit { deadline, annotations, ..PodEdit::default() });
+    }
+    Ok(())
 }
 
 fn first_template(write: &Write<'_>) -> Option<Value> {

@@ -108,6 +108,7 @@ impl Kind for Pods {
             labels: metadata["labels"].text_map(),
             annotations: metadata["annotations"].text_map(),
             is_released: false,
+            deadline: None,
         };
         if task.first_pod_labels().iter().any(|(key, value)| edit.labels.get(key) != Some(value)) {
             write.warn("the pod stays in its workload whatever its labels are, so no other pod takes its place");

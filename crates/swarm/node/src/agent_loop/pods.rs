@@ -1,6 +1,6 @@
 //! Carries out the effects that only pods have: their namespaces, facts, hooks and probes.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,7 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(200);
 const POST_START_TIMEOUT: Duration = Duration::from_hours(1);
 /// Time that a program gets for its stop signal if a request has used up its grace period.
 const LAST_GRACE: Duration = Duration::from_secs(2);
+const MAX_REDIRECTS: usize = 10;
 
 /// Returns the engine's part of the spec of a task's container, or `None` if the task is no pod.
 pub(super) fn place(task: &Task, index: usize, main: Option<ContainerId>) -> Option<PodPlace> {
@@ -54,6 +55,7 @@ fn place_setup(task: &Task, index: usize) -> Option<Box<PlaceSetup>> {
         refuses_root: own.refuses_root,
         has_secret_variables: own.data().any(|data| data.is_secret),
         disk_limit: own.disk_limit,
+        message: own.rules.message.clone(),
     }))
 }
 
@@ -208,9 +210,31 @@ impl Pods {
         let main = self.0.inspect(record.main_id().as_str())?;
         let own = main.sandbox.iter().flat_map(|sandbox| &sandbox.endpoints).find_map(|endpoint| endpoint.ipv4());
         let address = address.or(own).unwrap_or(Ipv4Addr::LOCALHOST);
-        let pid = record.state.pid;
-        let socket = skep_os::blocking(move || sockets::network_of(pid)?.run(TcpSocket::new_v4)?).await?;
-        let exchange = async { container_probe::test(socket.connect((address, port).into()).await?, protocol).await };
+        // A wait for a thread of this daemon must not count against the probe.
+        let socket = socket_in(record).await?;
+        let exchange = ask(record, socket, (address, port).into(), protocol.clone());
         tokio::time::timeout(timeout, exchange).await.map_err(|_| format!("no answer within {timeout:?}"))?
     }
+}
+
+/// Makes a probe's request. Only those of Kubernetes pods follow redirects.
+async fn ask(
+    record: &ContainerRecord,
+    mut socket: TcpSocket,
+    mut peer: SocketAddr,
+    mut protocol: ProbeProtocol,
+) -> Result<(), Failure> {
+    for _ in 0..MAX_REDIRECTS {
+        let location = container_probe::test(socket.connect(peer).await?, &protocol).await?;
+        let (Some(location), Some(_)) = (location, record.setup()) else { return Ok(()) };
+        let Some(next) = container_probe::redirected(peer, &protocol, &location)? else { return Ok(()) };
+        (peer, protocol) = next;
+        socket = socket_in(record).await?;
+    }
+    Err(format!("stopped after {MAX_REDIRECTS} redirects").into())
+}
+
+async fn socket_in(record: &ContainerRecord) -> std::io::Result<TcpSocket> {
+    let pid = record.state.pid;
+    skep_os::blocking(move || sockets::network_of(pid)?.run(TcpSocket::new_v4)?).await
 }

@@ -46,6 +46,8 @@ pub(super) fn run_facts(record: &ContainerRecord) -> RunFacts {
         process,
         started_at: state.started_at,
         previous_started_at: state.previous_started_at,
+        image_id: if record.setup().is_some() { record.image_id.clone() } else { String::new() },
+        termination_message: state.termination_message.clone(),
     }
 }
 

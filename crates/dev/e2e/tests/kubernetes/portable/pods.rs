@@ -146,3 +146,22 @@ fn the_host_keeps_no_secret_and_no_mount(cluster: &Cluster) {
     cluster.sh("kubectl delete pods --all").ok();
     cluster.soon(mounts, "mounts=0");
 }
+
+#[test]
+fn a_pod_follows_redirects_and_annotations_leaves_a_message_and_ends_at_its_deadline() {
+    let cluster = Cluster::portable(0);
+    cluster.apply(include_str!("pods/ends.yaml"));
+    cluster.await_value("pod words", "{.status.phase} {..terminated.message}", "Failed written logged");
+
+    cluster.await_value("pod app", READY, "true");
+    assert!(cluster.get("pod app", "{..imageID}").contains("sha256:"));
+    let name = "app.shop.default.svc.cluster.local";
+    assert_eq!(cluster.exec("app", "hostname; hostname -f").ok(), format!("{name}\n{name}"));
+    cluster.exec("app", "rm /tmp/login/index.html").ok();
+    cluster.await_value("pod app", READY, "false");
+
+    cluster.sh("kubectl annotate pod app role=primary").ok();
+    await_output(&cluster, "cat /about/notes", r#"role="primary""#);
+    cluster.sh(r#"kubectl patch pod app -p '{"spec": {"activeDeadlineSeconds": 1}}'"#).ok();
+    cluster.await_value("pod app", "{.status.phase} {.status.reason}", "Failed DeadlineExceeded");
+}

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::MountPropagationFlags;
 use sha2::{Digest, Sha256};
-use skep_model::pod_setup::{FsGroup, Medium, RunValues};
+use skep_model::pod_setup::{FsGroup, Medium, RunValues, TERMINATION_LOG};
 use skep_model::volume_owner::is_plain;
 use skep_os::locked;
 
@@ -27,7 +27,6 @@ const LINKS: &str = "links";
 const WITHOUT_NET_RAW: &str = "without-net-raw";
 /// File in the OCI bundle with the secret variables for execs, each ended by a zero byte.
 const SECRET_VARIABLES: &str = "secret-variables";
-const TERMINATION_LOG: &str = "/dev/termination-log";
 
 impl Engine {
     /// Gives a container the values for its next start.
@@ -150,7 +149,8 @@ impl Preparation {
                     bound.map_err(EngineError::file("failed to prepare the subPath at", &mount.destination))?;
             }
         }
-        self.mount_termination_log().map_err(EngineError::file("failed to create", TERMINATION_LOG))?;
+        let message_path = setup.message.path.as_deref().unwrap_or(TERMINATION_LOG);
+        self.mount_termination_log(message_path).map_err(EngineError::file("failed to create", message_path))?;
         self.make_nested_mount_points().map_err(EngineError::file("failed to create a mount point in", &record.name))
     }
 
@@ -174,13 +174,16 @@ impl Preparation {
     }
 
     /// Programs count on this file, and only root could create it. The pod's tmpfs limits its size.
-    fn mount_termination_log(&mut self) -> io::Result<()> {
-        if self.mounts.iter().any(|mount| Path::new(TERMINATION_LOG).starts_with(&mount.destination)) {
+    fn mount_termination_log(&mut self, target: &str) -> io::Result<()> {
+        // A mount point in the host's own /dev would stay there.
+        let is_in_the_way =
+            |path: &Path| path == Path::new(target) || (path == Path::new("/dev") && target.starts_with("/dev/"));
+        if self.mounts.iter().any(|mount| is_in_the_way(&mount.destination)) {
             return Ok(());
         }
-        let file = self.engine.pod_folder(self.record.main_id()).join(format!("termination-{}", self.record.id));
+        let file = self.engine.termination_file(&self.record);
         fs::File::create(&file)?.set_permissions(Permissions::from_mode(0o666))?;
-        self.mounts.push(SpecMount::bind(TERMINATION_LOG, file, "rprivate", false));
+        self.mounts.push(SpecMount::bind(target, file, "rprivate", false));
         Ok(())
     }
 

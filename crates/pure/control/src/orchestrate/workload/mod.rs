@@ -15,6 +15,7 @@ use std::time::Duration;
 use skep_model::resource::Owner;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
+use skep_model::task_error::DEADLINE_EXCEEDED;
 use skep_model::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
 
 use super::{ServiceReconciler, fence, reap};
@@ -73,6 +74,10 @@ impl ServiceReconciler<'_> {
     /// A pod ends by itself only if its host rejects it or its lease runs out. The delay keeps that from looping.
     fn stop_ended(&mut self, service: &Service) {
         for task in self.tasks(service).iter().filter(|task| task.is_wanted() && task.status.state.is_terminal()) {
+            // Only a user's own pod can have a deadline here. It has failed for good.
+            if task.status.error == DEADLINE_EXCEEDED {
+                continue;
+            }
             if self.plan.has_come(self.plan.at_the_latest(task.meta.created_at).plus(DEFAULT_RESTART_DELAY)) {
                 self.stop(task);
             }
