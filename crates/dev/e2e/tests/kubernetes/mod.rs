@@ -10,6 +10,7 @@ mod drill;
 mod istio;
 mod many_services;
 mod network;
+mod patroni;
 mod peer;
 mod placement;
 mod pods;

@@ -155,7 +155,7 @@ fn host(cluster: &Cluster) -> usize {
 }
 
 /// The faults that a user causes go through kubectl.
-fn inflict(cluster: &Cluster, fault: Fault, node: usize) {
+pub(super) fn inflict(cluster: &Cluster, fault: Fault, node: usize) {
     const RESTART: &str = "kubectl rollout restart statefulset db";
     let script = match fault {
         Fault::ForcedUpdate => RESTART.to_owned(),
