@@ -120,6 +120,7 @@ async fn sandbox(net: &Net, last: u8) -> anyhow::Result<Namespace> {
         domainname: String::new(),
         mode: NetworkMode::Private,
         is_task: true,
+        is_pod: false,
         endpoints: vec![EndpointRequest {
             network: network().to_string(),
             address: Some(on_overlay(last)),

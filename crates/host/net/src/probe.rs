@@ -123,6 +123,7 @@ pub(crate) async fn check_way_out(host: &Arc<Host>, to: SocketAddr) -> Option<Fi
         domainname: String::new(),
         mode: NetworkMode::Private,
         is_task: false,
+        is_pod: false,
         endpoints: vec![EndpointRequest { network: DEFAULT_NETWORK.to_owned(), ..EndpointRequest::default() }],
         publish: Vec::new(),
         dns: Vec::new(),

@@ -197,6 +197,7 @@ fn ingress(source: Source<'_>, members: &Members) -> Option<IngressPlan> {
                 // Only a loopback address is valid in ingress mode, and no other may open the port to all.
                 loopback_only: port.host_ip.is_some(),
                 is_ceded,
+                ..MeshPort::default()
             };
             ports.insert((port.protocol, port.published_port), published);
         }

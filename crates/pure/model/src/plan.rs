@@ -10,7 +10,7 @@ use ipnet::Ipv4Net;
 use crate::NetworkId;
 use crate::anywhere::PathPlan;
 use crate::dns::Zone;
-use crate::kubernetes::policies::PodFirewall;
+use crate::kubernetes::policies::{AddressRange, PodFirewall};
 use crate::network::{DualStack, NetworkKeys};
 use crate::service::Protocol;
 use crate::take_over::CededPorts;
@@ -71,6 +71,12 @@ pub struct PodNetworkPlan {
     pub firewalls: BTreeMap<Ipv4Addr, PodFirewall>,
     /// The address on the ingress network of each local pod that is behind a published port.
     pub mesh_addresses: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The ports that remember each client's backend, and for how many seconds.
+    pub affinities: BTreeMap<ServicePort, u32>,
+    /// This host's own address on the network.
+    pub host_address: Option<Ipv4Addr>,
+    /// A pod runs on this host's network, so the host reaches Services and the pods of other hosts.
+    pub has_host_pods: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,6 +123,12 @@ pub struct MeshPort {
     pub loopback_only: bool,
     /// The proxy has the port's socket, so the mesh has only the rules.
     pub is_ceded: bool,
+    /// The port remembers each client's backend for so long.
+    pub affinity_seconds: Option<u32>,
+    /// Only these clients can connect.
+    pub clients: Option<Vec<AddressRange>>,
+    /// Unless empty, the port answers only at these addresses of the host.
+    pub addresses: Vec<Ipv4Addr>,
 }
 
 /// Backends for new connections to one address, in balancing order: in turn or, with `by_client`, selected by a hash of

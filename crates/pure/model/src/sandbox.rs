@@ -39,6 +39,9 @@ pub struct SandboxRequest {
     /// The container belongs to a task: the allocator chose its addresses.
     #[serde(default = "of_old")]
     pub is_task: bool,
+    /// The task is a Kubernetes pod, which has one address, and the files that a kubelet writes.
+    #[serde(default)]
+    pub is_pod: bool,
     pub endpoints: Vec<EndpointRequest>,
     /// Host ports to publish on bridge networks (`docker run -p`, and host-mode ports of services).
     pub publish: Vec<PublishRequest>,

@@ -316,6 +316,7 @@ impl Engine {
             domainname: record.setup().map_or(&record.config.domainname, |setup| &setup.domain).clone(),
             mode,
             is_task: record.task.is_some(),
+            is_pod: record.setup().is_some(),
             endpoints,
             publish: publishes(record)?,
             dns: host.dns.clone(),

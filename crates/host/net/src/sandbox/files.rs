@@ -158,6 +158,7 @@ mod tests {
             domainname: String::new(),
             mode: NetworkMode::Private,
             is_task: false,
+            is_pod: false,
             endpoints: vec![],
             publish: vec![],
             dns: vec![],

@@ -127,6 +127,7 @@ pub fn request(n: u8, name: &str, networks: &[&str]) -> SandboxRequest {
         domainname: String::new(),
         mode: NetworkMode::Private,
         is_task: false,
+        is_pod: false,
         endpoints: networks.iter().map(|network| endpoint(network)).collect(),
         publish: vec![],
         dns: vec![],

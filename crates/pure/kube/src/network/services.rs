@@ -82,6 +82,7 @@ impl Kind for Services {
             is_local_inside: spec["internalTrafficPolicy"] == "Local",
             is_local_outside: spec["externalTrafficPolicy"] == "Local",
             includes_unready: spec["publishNotReadyAddresses"].is_true(),
+            ..ClusterService::default()
         };
         check_new_ports(write, &key, &service)?;
         write.put(&key, service);

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use super::policies::AddressRange;
 use crate::connectivity::Protocol;
 use crate::network::NetworkSpec;
 use crate::pod_identity::NamedPort;
@@ -15,6 +16,8 @@ use crate::{Labels, NodeId, TaskId};
 pub const POD_NETWORK: &str = "kubernetes";
 /// The Service that leads to the managers' API.
 pub const API_SERVICE: &str = "default/kubernetes";
+/// The Service that leads each pod to its own resolver.
+pub const DNS_SERVICE: &str = "kube-system/kube-dns";
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// Chooses a /16 that overlaps none of `taken`. Its upper half is for pods, and the lower one for Services.
@@ -32,10 +35,23 @@ pub fn pod_network_spec(taken: &[Ipv4Net]) -> Option<NetworkSpec> {
 }
 
 /// The addresses for Services. The first is that of [`API_SERVICE`].
-pub fn service_addresses(network: &NetworkSpec) -> impl Iterator<Item = Ipv4Addr> + Clone + use<> {
+pub fn service_addresses(network: &NetworkSpec) -> impl DoubleEndedIterator<Item = Ipv4Addr> + Clone + use<> {
     let lower_half = network.subnet.map(|subnet| Ipv4Net::new_assert(subnet.network(), 17));
+    let mut addresses = lower_half.into_iter().flat_map(|half| half.hosts());
     // The first host is the gateway.
-    lower_half.into_iter().flat_map(|half| half.hosts().skip(1))
+    addresses.next();
+    addresses
+}
+
+/// The address that every host has for its own pods. It is also that of [`DNS_SERVICE`].
+pub fn pod_gateway(subnet: Ipv4Net) -> Ipv4Addr {
+    subnet.hosts().next().unwrap_or(subnet.addr())
+}
+
+/// The hosts' own addresses on the pods' network, in the order of their numbers in the mesh. They are the last of the
+/// Services' range that no Service has.
+pub fn host_addresses(network: &NetworkSpec, of_services: &BTreeSet<Ipv4Addr>) -> impl Iterator<Item = Ipv4Addr> {
+    service_addresses(network).rev().filter(|address| !of_services.contains(address))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +72,15 @@ pub struct ClusterService {
     /// Published ports lead only to the backends on the same host.
     pub is_local_outside: bool,
     pub includes_unready: bool,
+    /// With `by_client`: a client that has been silent for so long gets the next backend.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity_seconds: Option<u32>,
+    /// Only these clients reach its published ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_ranges: Option<Vec<AddressRange>>,
+    /// Unless empty, a load balancer's ports answer only at these addresses of the hosts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub external_addresses: Vec<Ipv4Addr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +102,8 @@ pub enum PortTarget {
     Name(String),
 }
 
-/// The backends that an admin has listed in an Endpoints object.
+/// The backends that an Endpoints object lists, or an EndpointSlice, whose resource is named `NAMESPACE/SERVICE/SLICE`.
+/// One that names a task counts only while that task has the address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FixedBackends(pub Vec<ServiceBackend>);
 
