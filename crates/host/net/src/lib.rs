@@ -23,6 +23,7 @@ mod listeners;
 mod local_address;
 mod net;
 mod pod_firewall;
+mod pod_gateway;
 mod preflight;
 mod sys;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use skep_model::anywhere::{HostPaths, hosts_network_id};
 use skep_model::doctor::{Finding, ProbeReport, ProbeRequest};
 use skep_model::kernel;
+use skep_model::kubernetes::services::pod_gateway;
 use skep_model::plan::{HostPlan, OverlayPlan};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
@@ -228,7 +229,11 @@ impl Net {
     pub async fn apply(&self, plan: &Arc<HostPlan>) -> ApplyReport {
         let (net, wanted) = (self.clone(), plan.clone());
         blocking(move || net.prepare_proxy_sockets(&wanted)).await;
+        let pod_network = plan.overlays.iter().find(|(_, overlay)| overlay.zone.cluster.is_some());
+        let pod_subnet = pod_network.and_then(|(_, overlay)| overlay.subnet);
+        let closed = self.host.follow_pod_link(pod_subnet).await;
         let mut report = self.host.dataplane.apply(plan).await;
+        let opened = self.host.follow_pod_link(pod_subnet).await;
         report.failures.extend(self.cede_ports(plan));
         let overlays: BTreeMap<NetworkId, OverlayInfo> = users_overlays(plan)
             .map(|(id, overlay)| {
@@ -237,7 +242,8 @@ impl Net {
                 let local = overlay.local.clone();
                 let named = |address: &Ipv4Addr| Some((*address, overlay.zone.addresses.get(address)?.clone()));
                 let names = local.iter().filter_map(named).collect();
-                (id.clone(), OverlayInfo { name, internal, has_pods: overlay.zone.cluster.is_some(), local, names })
+                let (has_pods, has_host_pods) = (overlay.zone.cluster.is_some(), overlay.pods.has_host_pods);
+                (id.clone(), OverlayInfo { name, internal, has_pods, has_host_pods, local, names })
             })
             .collect();
         let known: BTreeSet<NetworkId> = self.host.overlays.borrow().keys().cloned().collect();
@@ -248,6 +254,10 @@ impl Net {
             self.host.zones.forget(gone);
         }
         self.host.set_swarm_zones(&plan.zones);
+        let of_host_pods = pod_network.filter(|(_, overlay)| overlay.pods.has_host_pods).map(|(id, _)| id);
+        let resolving = self.host.follow_host_resolver(of_host_pods.zip(pod_subnet.map(pod_gateway))).await;
+        let errors = [closed, opened, resolving].into_iter().filter_map(Result::err);
+        report.failures.extend(errors.map(|error| skep_model::error::sentence(&error)));
         // Sandboxes on networks of the last plan are connected already.
         let new = overlays.keys().filter(|id| !known.contains(*id)).cloned().collect();
         report.failures.extend(self.host.connect_overlays(&new).await);
@@ -308,7 +318,7 @@ impl Net {
     pub fn host_addresses(&self) -> BTreeSet<IpAddr> {
         let links = self.host.namespace.links();
         let is_transient =
-            |name: &str| ["br-", "ing-", "veth", "docker_gwbridge"].iter().any(|own| name.starts_with(own));
+            |name: &str| ["br-", "ing-", "pod-", "veth", "docker_gwbridge"].iter().any(|own| name.starts_with(own));
         let listed = links.list().into_iter().flatten();
         let lasting: BTreeSet<u32> = listed.filter(|link| !is_transient(&link.name)).map(|link| link.index).collect();
         let four = links.addresses().into_iter().flatten().map(|(link, own)| (link, IpAddr::V4(own.addr())));

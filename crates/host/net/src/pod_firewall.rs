@@ -33,10 +33,7 @@ struct Direction {
 
 /// Replaces the firewall's chains and sets in the table.
 pub(crate) fn write(table: &mut Table, firewall: &PodFirewall) {
-    for name in table.chains.clone().keys().filter(|name| name.starts_with(PREFIX)) {
-        table.chains.remove(name);
-        table.sets.remove(name);
-    }
+    table.remove_prefixed(PREFIX);
     if let Some(allowed) = &firewall.ingress {
         let direction = Direction {
             chain: "policy-in",

@@ -13,7 +13,7 @@ use crate::ingress::leg;
 use crate::link::Namespace;
 use crate::nft::{Family, NftSocket, remove_others};
 use crate::overlay::{self, members};
-use crate::{NetConfig, ingress};
+use crate::{NetConfig, dns, ingress, pod_gateway};
 
 /// Network namespaces of overlay networks have this prefix; the others are containers'.
 const OVERLAY_PREFIX: &str = "ov-";
@@ -23,6 +23,7 @@ const OVERLAY_PREFIX: &str = "ov-";
 pub fn remove_from_host(config: &NetConfig) -> Result<()> {
     let host = Namespace::current().context(|| "open the host's network namespace".to_owned())?;
     ingress::remove_stale(&host, &config.tag).context(|| "remove the routing mesh".to_owned())?;
+    pod_gateway::remove(&host, &config.tag).context(|| "remove the pods' gateway".to_owned())?;
     remove_namespaces(&config.exec_root.join("netns")).context(|| "remove network namespaces".to_owned())?;
     let links = host.links();
     for link in links.list_prefix(&format!("v{}", config.tag)).context(|| "list links".to_owned())? {
@@ -44,15 +45,17 @@ pub fn remove_from_host(config: &NetConfig) -> Result<()> {
     }
 
     let mut nft = NftSocket::open(host.fd()).map_err(failed_to("open the firewall"))?;
-    for prefix in [rules::table_name(&config.tag), members::table_prefix(&config.tag)] {
+    for prefix in [rules::table_name(&config.tag), members::table_prefix(&config.tag), dns::host_table(&config.tag)] {
         for family in [Family::Ip, Family::Ip6] {
             remove_others(&mut nft, family, &prefix, "").map_err(failed_to("remove firewall rules"))?;
         }
     }
     leave_host_firewall(&host, &config.tag).map_err(failed_to("remove rules from iptables' chain FORWARD"))?;
     let bridges = networks.all().filter(|stored| stored.is_bridge() && stored.owns_link);
-    let links: Vec<String> =
-        bridges.map(|stored: &Stored| stored.link.clone()).chain([leg::name(&config.tag)]).collect();
+    let links: Vec<String> = bridges
+        .map(|stored: &Stored| stored.link.clone())
+        .chain([leg::name(&config.tag), pod_gateway::link_name(&config.tag)])
+        .collect();
     if let Err(error) = firewalld::withdraw(&config.system_bus, &links) {
         tracing::debug!(%error, "firewalld does not run, or keeps the names of removed bridges until its next reload");
     }

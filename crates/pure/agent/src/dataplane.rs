@@ -27,6 +27,7 @@ mod ring;
 use cluster_zone::ClusterNames;
 use members::{Members, Source};
 
+use crate::host_pods;
 use crate::{pod_calls, proxy};
 
 /// Parts of one host's last plan, from which the next is made.
@@ -113,6 +114,9 @@ fn overlay(source: Source<'_>, members: &mut Members, names: &mut ClusterNames) 
     let mut pods = PodNetworkPlan::default();
     if network.spec.name == POD_NETWORK && !set.cluster_services.is_empty() {
         pods = pod_network::plan(set, self_node, id);
+        let mut hosts = host_pods::addresses(set, network);
+        pods.host_address = hosts.remove(self_node);
+        remote.extend(hosts.into_iter().filter_map(|(node, address)| Some((address, set.address_of(node)?))));
         balancers.append(&mut pods.ports.keys().map(|port| (port.address, Ring::default())).collect());
         for address in pod_calls::divert(set, self_node, &mut pods) {
             balancers.remove(&address);

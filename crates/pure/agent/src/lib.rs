@@ -32,6 +32,7 @@ pub mod session;
 pub mod dataplane;
 pub mod dns;
 pub mod fence;
+mod host_pods;
 pub mod load;
 mod pod_calls;
 pub mod proxy;

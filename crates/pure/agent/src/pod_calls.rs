@@ -28,6 +28,10 @@ pub(crate) fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> PodEndpoints
             pods.callers.insert(address, domain.unwrap_or_else(|| NOBODY_DOMAIN.to_owned()));
         }
     }
+    if crate::host_pods::exist(set) {
+        let of_host = crate::host_pods::addresses(set, network).remove(self_node);
+        pods.callers.extend(of_host.map(|address| (address, NOBODY_DOMAIN.to_owned())));
+    }
     let containers = network.attachments.values().filter(|attachment| attachment.node_id == *self_node);
     pods.callers.extend(containers.filter_map(|container| Some((container.address?, NOBODY_DOMAIN.to_owned()))));
     pods

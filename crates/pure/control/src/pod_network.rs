@@ -1,6 +1,7 @@
 //! Resolves the selectors of Kubernetes' Services and network policies to addresses, for hosts and for the API.
 
 mod firewalls;
+mod listed;
 mod pods;
 mod services;
 mod sources;
@@ -15,6 +16,7 @@ use skep_model::settings::Settings;
 use skep_model::task::Task;
 use skep_store::{Event, Object, View};
 
+pub use self::listed::{Listed, pod_at};
 pub use self::services::{Services, holders_of_ports, namespace_of_stack};
 pub(crate) use self::variables::service_variables;
 

@@ -2,6 +2,8 @@
 
 mod allocation;
 mod endpoints;
+mod exposure;
+mod listed;
 mod policies;
 mod ports;
 mod service_status;

@@ -31,7 +31,8 @@ fn host_addresses() -> Result<Vec<Address>> {
 }
 
 fn is_candidate(address: &Address) -> bool {
-    let made_by_engine = ["docker", "br-", "veth", "ing-", "skep"].iter().any(|p| address.interface.starts_with(p));
+    let made_by_engine =
+        ["docker", "br-", "veth", "ing-", "pod-", "skep"].iter().any(|p| address.interface.starts_with(p));
     !address.ip.is_loopback() && !made_by_engine
 }
 

@@ -171,3 +171,36 @@ fn a_policy_holds_in_both_directions_and_probes_pass() {
     cluster.sh("kubectl delete networkpolicy --all").ok();
     await_answers(&cluster, "stranger", "web", "server");
 }
+
+#[test]
+fn a_pod_has_one_address_and_the_hosts_network_reaches_it() {
+    let cluster = Cluster::new(1, 1);
+    cluster.apply(include_str!("network/one-address.yaml"));
+    await_answers(&cluster, "home", "web", "node1 node2");
+    let client = format!("<{}>", cluster.lab.machine_address());
+    for port in [30080, 30080, 8080] {
+        cluster.soon(&format!("get -m 2 http://web.test:{port}/cgi-bin/client"), &client);
+    }
+    let on_first =
+        |path: &str| cluster.get("pods --field-selector spec.nodeName=node1", &format!("{{.items[0].{path}}}"));
+    let [pod, address, host] = ["metadata.name", "status.podIP", "status.hostIP"].map(on_first);
+    let addresses = cluster.exec(&pod, "ip -o -4 address show scope global").ok();
+    assert!(addresses.lines().count() == 1 && addresses.contains(&address), "{addresses}");
+    cluster.says(&format!("kubectl exec {pod} -- ip route get 192.0.2.1"), &format!("src {address}"));
+    await_answers(&cluster, &pod, &format!("{host}:30080"), "node1 node2");
+    await_answers(&cluster, &pod, &format!("{host}:8080"), "node1");
+
+    // The silence is the condition: after it, the client gets the other pod.
+    let calls = "wget -qO- http://sticky http://sticky; sleep 3; wget -qO- http://sticky";
+    cluster.soon(&format!("echo $(kubectl exec {pod} -- sh -c '{calls}' | uniq -c | tr -s ' ' | cut -c2)"), "2 1");
+
+    cluster.lab.lab(&["restart", "node2"]).ok();
+    let of_web = cluster.get("service web", "{.spec.clusterIP}");
+    for asker in [&pod, "home"] {
+        let lookup = "nslookup -type=a web.default.svc.cluster.local kube-dns.kube-system.svc.cluster.local";
+        cluster.soon(&format!("kubectl exec {asker} -- {lookup}"), &of_web);
+    }
+    await_answers(&cluster, "home", &address, "node1");
+    let from_container = format!("timeout 1 wget -qO- http://{address} || echo closed");
+    cluster.says(&format!("docker run --rm busybox sh -c '{from_container}'"), "closed");
+}

@@ -144,13 +144,7 @@ fn add_set(part: &mut Table, name: &str, set: &mut Set) -> String {
 
 /// Replaces the parts of networks in a container's table. It shares their elements, so their number does not matter.
 pub(crate) fn write(table: &mut Table, parts: impl Iterator<Item = Table>) {
-    let Table { sets, chains, .. } = table.clone();
-    for (name, _) in sets.range(PREFIX.to_owned()..).take_while(|(name, _)| name.starts_with(PREFIX)) {
-        table.sets.remove(name);
-    }
-    for (name, _) in chains.range(PREFIX.to_owned()..).take_while(|(name, _)| name.starts_with(PREFIX)) {
-        table.chains.remove(name);
-    }
+    table.remove_prefixed(PREFIX);
     for part in parts {
         table.sets.extend(part.sets);
         table.chains.extend(part.chains);

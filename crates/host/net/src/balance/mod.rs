@@ -13,6 +13,7 @@
 //! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
 //! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
 
+pub(crate) mod affinity;
 pub(crate) mod maps;
 pub(crate) mod ports;
 pub(crate) mod rings;

@@ -16,6 +16,7 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{Backend, ServicePort};
 use skep_model::service::Protocol;
 
+use super::affinity;
 use super::maps::Keyed;
 use super::rings::Destination;
 use crate::nft::expr::{Choice, Compare};
@@ -73,7 +74,7 @@ impl Keyed for ServicePort {
 
 /// Adds the base chains and their maps. `own` is the container's address in the pods' `subnet`.
 pub(crate) fn prepare(table: &mut Table, own: Ipv4Addr, subnet: Ipv4Net) {
-    let mut rules = Vec::new();
+    let mut rules = vec![affinity::prepare(table)];
     for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
         table.sets.entry(map_name(protocol)).or_insert_with(|| Set::map(DataType::IPV4_PORT, DataType::VERDICT));
         let balance = Rule::new().l4proto(protocol.number()).destination_and_port_vmap(&map_name(protocol));

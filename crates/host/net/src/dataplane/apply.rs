@@ -34,6 +34,7 @@ impl State {
     pub(super) fn finish(&mut self, before: &HostPlan, mut report: ApplyReport) -> ApplyReport {
         let gone = self.removed_endpoints(before);
         self.probe();
+        report.note(self.update_gateway(), || "connect this host to the pods' network".to_owned());
         if self.plan.overlays.values().any(|overlay| !overlay.pods.mesh_addresses.is_empty()) {
             for id in Vec::from_iter(self.containers.keys().cloned()) {
                 report.note(self.join_mesh(&id), || format!("connect container {} to the mesh", id.short()));

@@ -12,10 +12,10 @@ use skep_model::{ContainerId, NetworkId};
 
 use super::container::Container;
 use super::first_use::Stage;
-use super::{Attached, Attachment, Connection, DataplaneError, State, tracked};
+use super::{Attached, Attachment, Connection, DataplaneError, LinkRole, State, TABLE_PREFIX, tracked};
 use crate::balance::Changed;
 use crate::ingress;
-use crate::overlay::Endpoint;
+use crate::ingress::rules::SourceMode;
 
 impl State {
     pub(super) fn connect(&mut self, attachment: &Attachment) -> Result<Attached, DataplaneError> {
@@ -54,12 +54,15 @@ impl State {
             let container = self.containers.get(container_id)?;
             let (overlay, own) = container.pod_network(&self.plan)?;
             let ingress = self.plan.ingress.as_ref()?.network_id.as_ref();
+            // Without the marks of the mesh, answers need an ordinary route.
+            let can_hide = container.only_address().is_some() && self.config.source_mode != SourceMode::Masquerade;
             Some(Attachment {
                 address: *overlay.pods.mesh_addresses.get(&own)?,
                 network_id: ingress.filter(|id| !container.connections.contains_key(*id))?.clone(),
                 container_id: container_id.clone(),
                 namespace: container.namespace.clone(),
                 ifname: "mesh0".to_owned(),
+                role: if can_hide { LinkRole::Hidden } else { LinkRole::Plain },
             })
         };
         missing().map_or(Ok(0), |attachment| self.attach(&attachment).map(|_| 1))
@@ -81,13 +84,15 @@ impl State {
             action: format!("{action} network {}", plan.name),
             source,
         };
-        overlay
-            .attach(&Endpoint {
-                key,
-                namespace: &attachment.namespace,
-                ifname: &attachment.ifname,
-                address: attachment.address,
-            })
+        let known = self.containers.get(&attachment.container_id).and_then(|container| container.connections.get(id));
+        let connection = Connection {
+            address: attachment.address,
+            ifname: attachment.ifname.clone(),
+            role: attachment.role,
+            maps: known.map_or(Stage::Complete, |known| known.maps),
+        };
+        connection
+            .attach(overlay, key, &attachment.namespace)
             .map_err(|error| kernel("connect the container to", error))?;
         let attached = Attached {
             network_name: plan.name.clone(),
@@ -99,12 +104,15 @@ impl State {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let owns = !self.config.kernel_without.contains(KernelFeature::NftablesOwner);
-                let opened = Container::open(&attachment.container_id, attachment.namespace.clone(), owns);
+                let opened = Container::open(
+                    &attachment.container_id,
+                    attachment.namespace.clone(),
+                    TABLE_PREFIX.to_owned(),
+                    owns,
+                );
                 entry.insert(opened.map_err(|error| kernel("balance the services of", io::Error::other(error)))?)
             }
         };
-        let maps = container.connections.get(id).map_or(Stage::Complete, |known| known.maps);
-        let connection = Connection { address: attachment.address, ifname: attachment.ifname.clone(), maps };
         container.connections.insert(id.clone(), connection);
         Ok(attached)
     }

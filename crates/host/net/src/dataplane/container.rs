@@ -14,7 +14,7 @@ use super::ipv6::Ipv6Rules;
 use super::large_networks::LargeNetworks;
 use super::pod_rules::PodRules;
 use super::tracked::forget_connections;
-use super::{Connection, TABLE_PREFIX};
+use super::{Connection, LinkRole, TABLE_PREFIX};
 use crate::balance::{Balancers, Changed, maps};
 use crate::guard::Policy;
 use crate::ingress::rules::SourceMode;
@@ -34,6 +34,8 @@ pub(super) struct Container {
     pub(super) is_adopted: bool,
     pub(super) hold: Option<Hold>,
     nft: NftSocket,
+    /// Begins the name of the table with its IPv4 balancers.
+    prefix: String,
     balancers: Balancers<Ipv4Addr>,
     policy: Policy<Ipv4Addr>,
     pod_rules: PodRules,
@@ -71,16 +73,16 @@ pub(super) struct ContainerUpdate {
 
 impl Container {
     /// `owns`: the root user in the container cannot change the tables, if the kernel can prevent it.
-    pub(super) fn open(id: &ContainerId, namespace: Namespace, owns: bool) -> Result<Self, NftError> {
+    pub(super) fn open(id: &ContainerId, namespace: Namespace, prefix: String, owns: bool) -> Result<Self, NftError> {
         let mut nft = NftSocket::open(namespace.fd())?;
         if !owns {
             nft.without_ownership();
         }
-        let mut wanted = Table::new(Family::Ip, fresh_name(&mut nft, Family::Ip, TABLE_PREFIX)?, Ownership::Ours);
+        let mut wanted = Table::new(Family::Ip, fresh_name(&mut nft, Family::Ip, &prefix)?, Ownership::Ours);
         Balancers::<Ipv4Addr>::prepare(&mut wanted);
         let seed = id.as_str().bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(usize::from(byte)));
         let mut balancers = Balancers::new(seed);
-        let earlier_tables = nft.tables(Family::Ip, TABLE_PREFIX)?;
+        let earlier_tables = nft.tables(Family::Ip, &prefix)?;
         for earlier in &earlier_tables {
             balancers.learn_used(&mut nft, earlier)?;
         }
@@ -90,6 +92,7 @@ impl Container {
             is_adopted: !earlier_tables.is_empty(),
             hold: None,
             nft,
+            prefix,
             balancers,
             policy: Policy::default(),
             pod_rules: PodRules::default(),
@@ -126,7 +129,10 @@ impl Container {
                 Err(failure) => outcome.failures.push(failure),
             }
         }
-        outcome.failures.extend(self.update_default_address());
+        match self.only_address() {
+            Some(own) => self.receive_mesh_at(plan, own),
+            None => outcome.failures.extend(self.update_default_address()),
+        }
         match self.commit() {
             Ok(changes) => outcome.changes += changes,
             Err(error) => {
@@ -217,6 +223,19 @@ impl Container {
         let mut joined =
             self.connections.iter().filter_map(|(id, connection)| Some((plan.overlays.get(id)?, connection.address)));
         joined.find(|(overlay, _)| overlay.zone.cluster.is_some())
+    }
+
+    /// Returns the address of a pod whose gateway is the host. Its programs see no other.
+    pub(super) fn only_address(&self) -> Option<Ipv4Addr> {
+        let way_out = self.connections.values().find(|connection| matches!(connection.role, LinkRole::WayOut(_)));
+        way_out.map(|connection| connection.address)
+    }
+
+    fn receive_mesh_at(&mut self, plan: &HostPlan, own: Ipv4Addr) {
+        let network = plan.ingress.as_ref().and_then(|ingress| ingress.network_id.as_ref());
+        if let Some(mesh) = network.and_then(|id| self.connections.get(id)) {
+            task::receive_all_at(&mut self.wanted, &mesh.ifname, mesh.address, own);
+        }
     }
 
     fn policy_of(&self, plan: &HostPlan) -> Policy<Ipv4Addr> {
@@ -310,7 +329,7 @@ impl Container {
         if let Some(applied) = &self.applied
             && !self.nft.has(applied)?
         {
-            self.wanted.name = fresh_name(&mut self.nft, Family::Ip, TABLE_PREFIX)?;
+            self.wanted.name = fresh_name(&mut self.nft, Family::Ip, &self.prefix)?;
             self.applied = None;
         }
         if let Some(egress) = &self.egress
@@ -329,7 +348,7 @@ impl Container {
     fn commit(&mut self) -> Result<usize, NftError> {
         let mut changes = self.nft.apply(self.applied.as_ref(), &self.wanted)?;
         if changes > 0 && self.applied.replace(self.wanted.clone()).is_none() {
-            changes += remove_others(&mut self.nft, Family::Ip, TABLE_PREFIX, &self.wanted.name)?;
+            changes += remove_others(&mut self.nft, Family::Ip, &self.prefix, &self.wanted.name)?;
         }
         Ok(changes)
     }
@@ -338,7 +357,11 @@ impl Container {
     pub(super) fn clear(&mut self) -> Result<(), NftError> {
         remove_others(&mut self.nft, Family::Netdev, EGRESS_PREFIX, "")?;
         remove_others(&mut self.nft, Family::Ip6, TABLE_PREFIX, "")?;
-        remove_others(&mut self.nft, Family::Ip, TABLE_PREFIX, "").map(drop)
+        self.clear_balancers()
+    }
+
+    pub(super) fn clear_balancers(&mut self) -> Result<(), NftError> {
+        remove_others(&mut self.nft, Family::Ip, &self.prefix, "").map(drop)
     }
 }
 

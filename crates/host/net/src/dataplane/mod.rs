@@ -15,8 +15,10 @@
 
 mod apply;
 mod connect;
+mod connection;
 mod container;
 mod first_use;
+mod gateway;
 mod ipv6;
 mod large_networks;
 mod overlays;
@@ -44,6 +46,8 @@ use skep_os::companion::Launcher;
 use skep_os::{blocking, locked};
 use tokio::sync::watch;
 
+use self::connection::Connection;
+pub use self::connection::LinkRole;
 use self::container::Container;
 use self::large_networks::LargeNetworks;
 use crate::boxed;
@@ -54,6 +58,7 @@ use crate::link::Namespace;
 use crate::local_address::LocalAddress;
 use crate::nft::expr::QueueModule;
 use crate::overlay::{MemberFilter, Overlay, Underlay};
+use crate::pod_gateway::PodGateway;
 use crate::relay::Relay;
 use crate::tunnel::TunnelHandle;
 
@@ -89,6 +94,7 @@ pub struct Attachment {
     pub address: Ipv4Addr,
     /// Name of the interface in the container: `eth0`, `eth1`, …
     pub ifname: String,
+    pub role: LinkRole,
 }
 
 /// Addresses that [`Dataplane::connect`] gave to a container.
@@ -152,6 +158,7 @@ impl Dataplane {
                 containers: BTreeMap::new(),
                 large: LargeNetworks::default(),
                 mesh: None,
+                gateway: None,
             })
         });
         Self { state, local_address, relay, hosts_network }
@@ -272,15 +279,7 @@ struct State {
     containers: BTreeMap<ContainerId, Container>,
     large: LargeNetworks,
     mesh: Option<(NetworkId, Mesh)>,
-}
-
-/// A container's interface on one overlay.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Connection {
-    address: Ipv4Addr,
-    ifname: String,
-    /// Matters only on a large network.
-    maps: first_use::Stage,
+    gateway: Option<(NetworkId, PodGateway)>,
 }
 
 impl ApplyReport {

@@ -35,6 +35,10 @@ impl State {
             let removed = MemberFilter::open(&self.config.host, &self.config.tag).and_then(|mut there| there.remove());
             report.note(removed, || "remove rules of an earlier run".to_owned());
         }
+        if self.plan.overlays.values().all(|overlay| overlay.zone.cluster.is_none()) {
+            let removed = crate::pod_gateway::remove(&self.config.host, &self.config.tag);
+            report.note(removed, || "remove the pods' gateway of an earlier run".to_owned());
+        }
         if self.plan.ingress.is_none() {
             let released = ingress::release_stale_ports(&self.relay).map(|()| 0);
             report.note(released, || "release the ports of an earlier run".to_owned());

@@ -8,9 +8,10 @@ use skep_model::kubernetes::policies::PodFirewall;
 use skep_model::plan::{OverlayPlan, ServicePort};
 use skep_model::service::Protocol;
 
+use crate::balance::affinity::{self, Sticky};
 use crate::balance::ports;
 use crate::balance::rings::Rings;
-use crate::nft::Table;
+use crate::nft::{Rule, Table};
 use crate::pod_firewall;
 
 #[derive(Debug, Default)]
@@ -42,6 +43,12 @@ impl PodRules {
             self.firewall = firewall.clone();
         }
         let ports = &overlay.pods.ports;
+        let sticky = overlay.pods.affinities.iter().filter_map(|(port, seconds)| {
+            let matches =
+                Rule::new().destination(port.address).l4proto(port.protocol.number()).destination_port(port.port);
+            Some(Sticky { destination: *port, matches, ring: ports.get(port)?, seconds: *seconds })
+        });
+        affinity::write(table, sticky);
         let chained: Vec<_> = match only {
             Some(addresses) => addresses.iter().flat_map(|address| ports.range(ports_at(*address))).collect(),
             None => ports.iter().collect(),

@@ -3,14 +3,14 @@
 //! Each part forgets what is missing in the kernel, and then everything is applied as for a new plan. Nothing is
 //! created here that `apply` does not create. Must not know what a plan is for.
 
-use super::{ApplyReport, Connection, State};
-use crate::overlay::Endpoint;
+use super::{ApplyReport, State};
 
 impl State {
     /// Returns whether the rules in the host's namespace are in force and unchanged.
     pub(super) fn has_host_rules(&mut self) -> bool {
         let members = self.member_filter.as_mut().is_none_or(|there| there.has_rules().unwrap_or(false));
-        members && self.mesh.as_mut().is_none_or(|(_, mesh)| mesh.has_rules().unwrap_or(false))
+        let gateway = self.gateway.as_mut().is_none_or(|(_, gateway)| gateway.has_rules().unwrap_or(false));
+        members && gateway && self.mesh.as_mut().is_none_or(|(_, mesh)| mesh.has_rules().unwrap_or(false))
     }
 
     pub(super) fn repair(&mut self) -> ApplyReport {
@@ -30,6 +30,9 @@ impl State {
         }
         if let Some((_, mesh)) = &mut self.mesh {
             report.note(mesh.recheck().map(|()| 0), || "check the mesh".to_owned());
+        }
+        if let Some((_, gateway)) = &mut self.gateway {
+            report.note(gateway.recheck().map(|()| 0), || "check the pods' gateway".to_owned());
         }
         let plan = self.plan.clone();
         let mut report = self.finish(&plan, report);
@@ -65,11 +68,9 @@ impl State {
     fn reattach_containers(&mut self, report: &mut ApplyReport) {
         for (id, container) in &mut self.containers {
             let before = report.changes;
-            for (network_id, Connection { address, ifname, .. }) in &container.connections {
+            for (network_id, connection) in &container.connections {
                 let Some(overlay) = self.overlays.get(network_id) else { continue };
-                let namespace = &container.namespace;
-                let address = *address;
-                let attached = overlay.attach(&Endpoint { key: id.short(), namespace, ifname, address });
+                let attached = connection.attach(overlay, id.short(), &container.namespace);
                 report.note(attached, || format!("connect container {} again", id.short()));
             }
             if report.changes > before {

@@ -21,10 +21,13 @@ use std::net::IpAddr;
 use skep_model::dns::{Answer, Question};
 
 pub(crate) use forward::Forwarder;
+pub(crate) use rules::{Redirect, host_table};
 pub(crate) use server::{Resolver, Sockets};
 
 /// Address of the resolver, as containers see it.
 pub(crate) const RESOLVER_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 11);
+/// The same for pods on the host's network. A host that is itself a container needs the other address.
+pub(crate) const HOST_RESOLVER_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 12);
 /// Seconds that a client may cache our answers. With Swarm's 600, clients go on contacting tasks that are long gone.
 pub(crate) const TTL_SECONDS: u32 = 3;
 

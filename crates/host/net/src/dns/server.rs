@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::forward::{read_message, write_message};
-use super::{Forwarder, Names, RESOLVER_ADDRESS, rules, wire};
+use super::{Forwarder, Names, RESOLVER_ADDRESS, Redirect, wire};
 use crate::link::Namespace;
 use crate::nft::{Family, NftSocket};
 
@@ -33,19 +33,25 @@ const KEPT_PREFIX: &str = "dns ";
 pub(crate) struct Sockets {
     udp: UdpSocket,
     tcp: TcpListener,
+    redirect: Redirect,
 }
 
 impl Sockets {
     /// Blocks. Takes the sockets of an earlier daemon, with the queries that wait in them, or else opens new ones and
     /// replaces its rules.
-    pub(crate) fn open(namespace: &Namespace, container: &ContainerId, keeper: &Keeper) -> io::Result<Self> {
+    pub(crate) fn open(
+        namespace: &Namespace,
+        container: &ContainerId,
+        keeper: &Keeper,
+        redirect: Redirect,
+    ) -> io::Result<Self> {
         let [udp_name, tcp_name] = ["udp", "tcp"].map(|protocol| format!("{KEPT_PREFIX}{container} {protocol}"));
         if let (Some(udp), Some(tcp)) = (keeper.get(&udp_name), keeper.get(&tcp_name)) {
-            let sockets = Self { udp: udp.into(), tcp: tcp.into() };
+            let sockets = Self { udp: udp.into(), tcp: tcp.into(), redirect };
             sockets.ports()?.restore_redirect(namespace)?;
             return Ok(sockets);
         }
-        let sockets = Self::bind(namespace)?;
+        let sockets = Self::bind(namespace, redirect)?;
         keeper.keep(&[(&udp_name, sockets.udp.as_fd()), (&tcp_name, sockets.tcp.as_fd())]);
         Ok(sockets)
     }
@@ -57,44 +63,49 @@ impl Sockets {
         });
     }
 
-    fn bind(namespace: &Namespace) -> io::Result<Self> {
+    fn bind(namespace: &Namespace, redirect: Redirect) -> io::Result<Self> {
         let sockets = namespace.run(|| -> io::Result<Self> {
             let udp = UdpSocket::bind((RESOLVER_ADDRESS, 0))?;
             let tcp = TcpListener::bind((RESOLVER_ADDRESS, 0))?;
             udp.set_nonblocking(true)?;
             tcp.set_nonblocking(true)?;
-            Ok(Self { udp, tcp })
+            Ok(Self { udp, tcp, redirect })
         })??;
         sockets.ports()?.redirect(&mut NftSocket::open(namespace.fd()).map_err(io::Error::other)?)?;
         Ok(sockets)
     }
 
     fn ports(&self) -> io::Result<Ports> {
-        Ok(Ports { udp: self.udp.local_addr()?.port(), tcp: self.tcp.local_addr()?.port() })
+        Ok(Ports {
+            udp: self.udp.local_addr()?.port(),
+            tcp: self.tcp.local_addr()?.port(),
+            redirect: self.redirect.clone(),
+        })
     }
 }
 
 /// Ports to which a container's queries are redirected.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Ports {
     udp: u16,
     tcp: u16,
+    redirect: Redirect,
 }
 
 impl Ports {
     /// Blocks. Restores the rules if another program has changed or removed them, and then returns true.
-    pub(crate) fn restore_redirect(self, namespace: &Namespace) -> io::Result<bool> {
+    pub(crate) fn restore_redirect(&self, namespace: &Namespace) -> io::Result<bool> {
         let mut nft = NftSocket::open(namespace.fd()).map_err(io::Error::other)?;
-        if nft.has(&rules::table(self.udp, self.tcp)).map_err(io::Error::other)? {
+        if nft.has(&self.redirect.table(self.udp, self.tcp)).map_err(io::Error::other)? {
             return Ok(false);
         }
         self.redirect(&mut nft).map(|()| true)
     }
 
-    fn redirect(self, nft: &mut NftSocket) -> io::Result<()> {
-        let table = rules::table(self.udp, self.tcp);
+    fn redirect(&self, nft: &mut NftSocket) -> io::Result<()> {
+        let table = self.redirect.table(self.udp, self.tcp);
         let there = nft.tables(Family::Ip, &table.name).map_err(io::Error::other)?.contains(&table.name);
-        let old = there.then(rules::placeholder);
+        let old = there.then(|| self.redirect.placeholder());
         nft.apply(old.as_ref(), &table).map(drop).map_err(io::Error::other)
     }
 }
@@ -137,7 +148,7 @@ impl Resolver {
     }
 
     pub(crate) fn ports(&self) -> Ports {
-        self.ports
+        self.ports.clone()
     }
 
     /// Returns once every socket is closed.

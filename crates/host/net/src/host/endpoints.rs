@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use skep_model::kubernetes::services::pod_gateway;
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, mac_of};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishRequest, SandboxRequest};
 use skep_model::service::Protocol;
@@ -14,9 +15,9 @@ use skep_os::blocking;
 
 use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan, plugin};
 use crate::conntrack::Conntrack;
-use crate::dataplane::Attachment;
+use crate::dataplane::{Attachment, LinkRole};
 use crate::error::{Context, NetError, Result};
-use crate::host::{Host, OverlayInfo};
+use crate::host::{Host, OverlayInfo, PodLink};
 use crate::link::{Namespace, Route};
 use crate::publish::Target;
 use crate::sandbox::{Endpoint, EndpointKind, Record};
@@ -261,13 +262,17 @@ impl Host {
             let network = info.name.clone();
             return Err(NetError::AlreadyConnected { container, network });
         }
+        let gateway = match self.state().pod_link {
+            PodLink::Present(subnet) if record.request.is_pod && info.has_pods => Some(pod_gateway(subnet)),
+            _ => None,
+        };
         let endpoint = EndpointInfo {
             network_id: id.clone(),
             network_name: info.name.clone(),
             driver: "overlay".to_owned(),
             endpoint_id: EndpointId::from_bits([rand::random(), rand::random()]),
             address: Some(Ipv4Net::new_assert(address, 32)),
-            gateway: None,
+            gateway,
             address6: None,
             gateway6: None,
             mac: mac_of(address),
@@ -290,6 +295,7 @@ impl Host {
                 namespace: namespace.clone(),
                 address,
                 ifname: name,
+                role: gateway.map_or(LinkRole::Plain, LinkRole::WayOut),
             })
             .await?;
         if let Some(endpoint) = record.endpoints.iter_mut().find(|endpoint| endpoint.info.network_id == id) {
@@ -389,8 +395,12 @@ impl Host {
         let mut state = self.state();
         state.ports.release(record.container());
         if let Some(endpoint) = endpoint.filter(|endpoint| endpoint.takes_ports()) {
-            let binding =
-                state.networks.get(&endpoint.info.network_id).map_or(Ipv4Addr::UNSPECIFIED, Stored::host_binding);
+            let options = if endpoint.is_overlay() {
+                state.networks.named(GWBRIDGE_NETWORK_NAME)
+            } else {
+                state.networks.get(&endpoint.info.network_id)
+            };
+            let binding = options.map_or(Ipv4Addr::UNSPECIFIED, Stored::host_binding);
             let target = Target {
                 container: record.container(),
                 name: &record.request.container_name,

@@ -1,6 +1,7 @@
 //! Shared state of the host's network side: networks, sandboxes, ports, firewall, and the locks around them.
 
 mod endpoints;
+mod pod_network;
 mod sandboxes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,13 +30,14 @@ use crate::bridge::{
 };
 use crate::config::NetConfig;
 use crate::dataplane::{Dataplane, DataplaneConfig};
-use crate::dns::Forwarder;
+use crate::dns::{Forwarder, Resolver};
 use crate::error::{Context, NetError, Result};
 use crate::firewall::{HostFirewall, firewalld};
 use crate::ingress::leg;
 use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table};
+use crate::pod_gateway;
 use crate::proxy_sockets::ProxySockets;
 use crate::publish::Ports;
 use crate::sandbox::{HostResolv, Record, Zones, zone_of};
@@ -47,12 +49,30 @@ pub(crate) struct OverlayInfo {
     pub(crate) internal: bool,
     /// True for the network of Kubernetes' pods.
     pub(crate) has_pods: bool,
+    /// True if a pod runs on this host's own network.
+    pub(crate) has_host_pods: bool,
     /// Addresses that may be connected on this host. Without this list, a container that starts just after the
     /// network's last one has ended would join an overlay that the next plan removes.
     pub(crate) local: BTreeSet<Ipv4Addr>,
     /// Names of the containers at these addresses, where the plan has names. A fixed address passes from one task to
     /// the next, so the address alone does not show that the plan knows the new task.
     pub(crate) names: BTreeMap<Ipv4Addr, Vec<String>>,
+}
+
+/// The host's link to the pods' network, as the rules of bridges know it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PodLink {
+    Absent,
+    /// The rules close the link before it exists.
+    Planned,
+    Present(Ipv4Net),
+}
+
+enum HostResolver {
+    /// An earlier daemon may have left sockets and rules.
+    Unknown,
+    Absent,
+    Running(NetworkId, Resolver),
 }
 
 pub(crate) struct Host {
@@ -66,6 +86,7 @@ pub(crate) struct Host {
     pub(crate) forwarder: Forwarder,
     pub(crate) overlays: watch::Sender<BTreeMap<NetworkId, OverlayInfo>>,
     pub(crate) resolvers: Mutex<BTreeMap<ContainerId, RunningResolver>>,
+    host_resolver: Mutex<HostResolver>,
     state: Mutex<State>,
     /// Names on the swarm's node-local networks, from the last plan.
     swarm_zones: Mutex<BTreeMap<NetworkId, Zone>>,
@@ -84,6 +105,7 @@ pub(crate) struct State {
     pub(crate) networks: Networks,
     pub(crate) sandboxes: BTreeMap<ContainerId, Record>,
     pub(crate) ports: Ports,
+    pod_link: PodLink,
     firewall: Firewall,
     firewall6: Firewall,
     /// Our exceptions in the firewall of the host's administrator.
@@ -119,7 +141,10 @@ impl Host {
             companions: config.companions.clone(),
         });
         let ports = Ports::new(dataplane.relay.clone());
-        let state = State { networks, sandboxes: BTreeMap::new(), ports, firewall, firewall6, host_firewall };
+        let pod_subnet =
+            pod_gateway::subnet(&namespace, &config.tag).context(|| "find the pods' gateway".to_owned())?;
+        let pod_link = pod_subnet.map_or(PodLink::Absent, PodLink::Present);
+        let state = State { networks, sandboxes: BTreeMap::new(), ports, pod_link, firewall, firewall6, host_firewall };
         if let Some(launcher) = &config.companions {
             state.ports.proxy.find_process(launcher);
         }
@@ -133,6 +158,7 @@ impl Host {
             forwarder: Forwarder::new(),
             overlays: watch::Sender::new(BTreeMap::new()),
             resolvers: Mutex::default(),
+            host_resolver: Mutex::new(HostResolver::Unknown),
             state: Mutex::new(state),
             swarm_zones: Mutex::default(),
             container_locks: Mutex::default(),
@@ -403,6 +429,7 @@ impl Host {
         }
         lost |= state.host_firewall.ensure();
         drop(state);
+        lost |= self.restore_host_redirect()?;
         self.check_host_firewall();
         Ok(lost)
     }
@@ -422,7 +449,7 @@ impl Host {
     pub(crate) fn check_host_firewall(&self) -> Vec<Finding> {
         self.join_firewalld();
         let mut state = self.state();
-        let bridges: Vec<rules::Bridge> = state.networks.all().filter_map(Stored::rules).collect();
+        let bridges = state.bridges(&self.config.tag);
         match state.host_firewall.examine(&self.namespace, &bridges, &leg::name(&self.config.tag)) {
             Ok(findings) => findings.to_vec(),
             Err(error) => {
@@ -469,7 +496,7 @@ pub(crate) fn reachable(namespace: &Namespace, servers: &[String]) -> io::Result
 impl State {
     /// Brings the rules in line with networks and published ports.
     pub(crate) fn sync_firewall(&mut self, tag: &str) -> Result<()> {
-        let bridges: Vec<rules::Bridge> = self.networks.all().filter_map(Stored::rules).collect();
+        let bridges = self.bridges(tag);
         let table = rules::table(tag, bridges.iter(), self.ports.published());
         self.firewall.apply(table)?;
         let links = bridges.iter().map(|bridge| bridge.link.clone());

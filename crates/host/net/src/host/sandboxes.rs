@@ -17,12 +17,13 @@ use skep_os::{blocking, locked};
 
 use crate::bridge::{DEFAULT_NETWORK, Stored, plugin, rules};
 use crate::conntrack::Conntrack;
-use crate::dataplane::Attachment;
-use crate::dns::{Resolver, Sockets};
+use crate::dataplane::{Attachment, LinkRole};
+use crate::dns::{Redirect, Resolver, Sockets};
 use crate::error::{Context, NetError, Result};
 use crate::host::Host;
 use crate::link::Namespace;
-use crate::sandbox::{ContainerNames, Endpoint, EndpointKind, Reach, Record, files};
+use crate::pod_gateway::host_id;
+use crate::sandbox::{ContainerNames, Endpoint, EndpointKind, Reach, Record, files, pod_files};
 
 /// Time that the kernel gets to remove the interfaces of a deleted namespace.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
@@ -79,6 +80,9 @@ impl Host {
             }
             // The host has rebooted: the namespace in the record is gone.
             self.dismantle(record).await?;
+        }
+        if request.is_pod && request.mode == NetworkMode::Host {
+            self.await_host_services().await;
         }
         let mut record = Record::new(request.clone());
         if matches!(request.mode, NetworkMode::Private | NetworkMode::None)
@@ -341,7 +345,8 @@ impl Host {
         let failed = || format!("start the resolver of container {}", record.request.container_name);
         let inside = namespace.clone();
         let (container, keeper) = (record.container().clone(), self.keeper.clone());
-        let sockets = blocking(move || Sockets::open(&inside, &container, &keeper)).await.context(failed)?;
+        let redirect = Redirect::of_container(record.kube_dns());
+        let sockets = blocking(move || Sockets::open(&inside, &container, &keeper, redirect)).await.context(failed)?;
         let names = Arc::new(ContainerNames {
             zones: Arc::clone(&self.zones),
             reach: RwLock::new(Reach::from(record)),
@@ -400,6 +405,7 @@ impl Host {
         for running in all.into_values() {
             running.resolver.stop().await;
         }
+        self.stop_host_resolver().await;
         self.closing.cancel();
         self.tasks.close();
         self.tasks.wait().await;
@@ -416,6 +422,18 @@ impl Host {
         let request = &record.request;
         let path = self.netns_path(record.container());
         match &request.mode {
+            NetworkMode::Host if request.is_pod => Ok(Sandbox {
+                hosts_file: pod_files::hosts_on_host(&text_or_empty(&self.config.hosts), request),
+                resolv_conf: pod_files::resolv_conf(self.resolv.get(), request),
+                ..Sandbox::default()
+            }),
+            NetworkMode::Private if request.is_pod => Ok(Sandbox {
+                netns: Some(path),
+                hosts_file: pod_files::hosts(request, &record.visible_endpoints()),
+                resolv_conf: pod_files::resolv_conf(self.resolv.get(), request),
+                published: record.published.clone(),
+                endpoints: record.visible_endpoints(),
+            }),
             NetworkMode::Host => {
                 let mut hosts_file = text_or_empty(&self.config.hosts);
                 hosts_file += &files::extra_hosts(request, &self.host_gateways());
@@ -500,7 +518,7 @@ impl Host {
                 Namespace::delete(&entry.path()).context(|| format!("remove stale namespace {name}"))?;
             }
         }
-        Sockets::release(&self.keeper, &|id| !containers.contains(id));
+        Sockets::release(&self.keeper, &|id| !containers.contains(id) && id != host_id().as_str());
         self.keeper.renew();
         self.state().ports.release_stale();
         let prefix = format!("v{}", self.config.tag);
@@ -513,12 +531,14 @@ impl Host {
 
     /// Connects the overlay endpoints of adopted sandboxes after a new plan. Existing connections do not change.
     pub(crate) async fn connect_overlays(&self, networks: &BTreeSet<NetworkId>) -> Vec<String> {
-        let mut waiting: BTreeMap<ContainerId, Vec<(NetworkId, std::net::Ipv4Addr, String)>> = BTreeMap::new();
+        let mut waiting: BTreeMap<ContainerId, Vec<(NetworkId, std::net::Ipv4Addr, String, LinkRole)>> =
+            BTreeMap::new();
         for (container, record) in &self.state().sandboxes {
             for endpoint in record.endpoints.iter().filter(|endpoint| endpoint.is_overlay()) {
                 let id = &endpoint.info.network_id;
                 if let Some(address) = endpoint.info.ipv4().filter(|_| networks.contains(id)) {
-                    let place = (id.clone(), address, endpoint.name.clone());
+                    let role = endpoint.info.gateway.map_or(LinkRole::Plain, LinkRole::WayOut);
+                    let place = (id.clone(), address, endpoint.name.clone(), role);
                     waiting.entry(container.clone()).or_default().push(place);
                 }
             }
@@ -526,12 +546,13 @@ impl Host {
         let mut failures = Vec::new();
         for (container_id, places) in waiting {
             let Ok(namespace) = Namespace::open(&self.netns_path(&container_id)) else { continue };
-            let attachments = places.into_iter().map(|(network_id, address, ifname)| Attachment {
+            let attachments = places.into_iter().map(|(network_id, address, ifname, role)| Attachment {
                 container_id: container_id.clone(),
                 network_id,
                 namespace: namespace.clone(),
                 address,
                 ifname,
+                role,
             });
             let errors = self.dataplane.connect_all(attachments.collect()).await;
             failures.extend(errors.iter().map(|error| skep_model::error::sentence(error)));

@@ -31,7 +31,7 @@ pub(super) fn connect(
 ) -> Result<usize, Box<dyn Error>> {
     let (leg, table) = (name(tag), table_name(tag));
     let endpoint = Endpoint { key: KEY, namespace: host, ifname: &leg, address: address.addr() };
-    let mut changes = overlay.attach_as(&endpoint, alias::of_net(address))?;
+    let mut changes = overlay.attach_as(&endpoint, Some(alias::of_net(address)))?;
     prepare(host, &leg)?;
     let (network, port) = overlay.port(KEY);
     changes += alias::put(network, &alias::table(&table, &port, address, Way::ToNetwork))?;
@@ -46,8 +46,8 @@ pub(super) fn is_of_earlier_release(host: &Namespace, tag: &str, address: Ipv4Ne
     Ok(host.links().addresses()?.contains(&(leg.index, address)))
 }
 
-/// Settings that the leg needs to forward packets.
-fn prepare(host: &Namespace, leg: &str) -> io::Result<()> {
+/// Settings that a host's link to an overlay needs to forward packets.
+pub(crate) fn prepare(host: &Namespace, leg: &str) -> io::Result<()> {
     let key = |rest: &str| format!("ipv4/conf/{leg}/{rest}");
     host.write_sysctls(&[
         ("ipv4/ip_forward", "1"),

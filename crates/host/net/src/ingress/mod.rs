@@ -18,6 +18,7 @@
 
 pub mod alias;
 pub mod leg;
+mod limits;
 mod reserve;
 pub mod rules;
 pub mod task;

@@ -11,6 +11,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, soc
 use skep_model::plan::{Backend, MeshPort};
 use skep_model::service::Protocol;
 
+use super::limits::is_limited;
 use super::{Ports, alias};
 use crate::link::Namespace;
 use crate::relay::{Owner, Relay, Route, refuse_datagrams, socket_name};
@@ -123,7 +124,8 @@ fn route_of(protocol: Protocol, plan: &MeshPort, leg: &str) -> Route {
     Route {
         owner: Owner::Mesh,
         protocol,
-        backends: plan.ring.backends.iter().map(reached).collect(),
+        // The limits name IPv4 addresses, and the relay's clients have IPv6.
+        backends: if is_limited(plan) { Vec::new() } else { plan.ring.backends.iter().map(reached).collect() },
         by_client: plan.ring.by_client,
         proxy_protocol: plan.proxy_protocol,
         loopback_only: plan.loopback_only,

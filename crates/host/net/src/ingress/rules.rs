@@ -25,13 +25,15 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{Backend, MeshPort};
 use skep_model::service::Protocol;
 
-use super::{Ports, alias};
+use super::{Ports, alias, limits};
+use crate::balance::affinity::{self, Sticky};
 use crate::balance::rings::{Destination, Rings, elements};
 use crate::balance::{REJECTED, rejected};
 use crate::nft::expr::{Choice, Compare, Expr, FibOf, MetaKey};
 use crate::nft::{
     Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Reg, Rule, Set, Table, Verdict,
 };
+use crate::pod_gateway;
 
 const PORTS: &str = "ports";
 /// Endpoints of the ingress network that get connections.
@@ -131,7 +133,9 @@ impl MeshRules {
         table.chain(REJECTED, rejected());
         let of_protocol =
             |protocol: &Protocol| Rule::new().l4proto(protocol.number()).destination_port_vmap(&map_name(*protocol));
-        table.chain(PORTS, Chain::regular([PROTOCOLS, PROTOCOLS].as_flattened().iter().map(of_protocol).collect()));
+        let mut ports = vec![limits::prepare(table), affinity::prepare(table)];
+        ports.extend([PROTOCOLS, PROTOCOLS].as_flattened().iter().map(of_protocol));
+        table.chain(PORTS, Chain::regular(ports));
         let dispatch = Rule::new().local(FibOf::Destination).verdict(Verdict::Jump(PORTS.to_owned()));
         let from_outside = on_loopback.map(pass).into_iter().chain([dispatch.clone()]).collect();
         let from_host = elsewhere.into_iter().chain([dispatch]).collect();
@@ -158,6 +162,13 @@ impl MeshRules {
             contain(table, &loopback(*protocol), *port, now.contains(&(*protocol, *port)));
         }
         self.loopback_only = now;
+        limits::write(table, wanted);
+        let sticky = translated().filter_map(|((protocol, port), plan)| {
+            let seconds = plan.affinity_seconds?;
+            let matches = Rule::new().l4proto(protocol.number()).destination_port(*port);
+            Some(Sticky { destination: Published(*protocol, *port), matches, ring: &plan.ring, seconds })
+        });
+        affinity::write(table, sticky);
         let rings = translated().map(|((protocol, port), plan)| (Published(*protocol, *port), &plan.ring));
         let ring_changes = self.rings.update(table, rings, |Published(_, port)| usize::from(port));
         for Published(protocol, port) in ring_changes.removed {
@@ -226,6 +237,8 @@ fn source_rules(leg: &str, address: Ipv4Addr, mode: SourceMode) -> Vec<Rule> {
             let mut rules = vec![translated().local(FibOf::Source).masquerade()];
             // A container of this host has its bridge address, which may be the task's own address on the task's host.
             rules.push(from_interfaces(translated(), "docker").masquerade());
+            // A pod may be the backend itself.
+            rules.push(from_interfaces(translated(), pod_gateway::LINK_PREFIX).masquerade());
             // A client in the host's network that has the address of a task or of this leg could not be answered.
             rules.push(translated().source_in::<Ipv4Addr>(ENDPOINTS).masquerade());
             rules.push(translated().source(address).masquerade());

@@ -100,6 +100,12 @@ pub fn receive_datagrams_at(table: &mut Table, ifname: &str, subnet: Ipv4Net, de
     table.chain(UDP_CHAIN, Chain::base(Hook::new(ChainType::Nat, HookPoint::Prerouting, -100), vec![rule]));
 }
 
+/// Translates all that arrives for a pod's address in the mesh to its `own` address.
+pub fn receive_all_at(table: &mut Table, ifname: &str, in_mesh: Ipv4Addr, own: Ipv4Addr) {
+    let rule = Rule::new().input(ifname).destination(in_mesh).dnat(own);
+    table.chain("mesh-pod", Chain::base(Hook::new(ChainType::Nat, HookPoint::Prerouting, -100), vec![rule]));
+}
+
 /// Address of the interface that the default route uses.
 pub fn default_address(namespace: &Namespace) -> io::Result<Option<Ipv4Addr>> {
     let links = namespace.links();

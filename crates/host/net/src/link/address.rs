@@ -125,6 +125,15 @@ impl Links {
         self.socket.send(Request::replace(RouteNetlinkMessage::NewRoute(route.message())))
     }
 
+    /// Makes the namespace receive for an address that no interface lists. Idempotent.
+    pub fn add_local_route(&self, link: u32, address: Ipv4Addr) -> io::Result<()> {
+        let table = Some(libc::RT_TABLE_LOCAL.into());
+        let mut message = Route { destination: address.into(), gateway: None, link: Some(link), table }.message();
+        message.header.kind = RouteType::Local;
+        message.header.scope = RouteScope::Host;
+        self.socket.send(Request::replace(RouteNetlinkMessage::NewRoute(message)))
+    }
+
     /// Succeeds if there is none.
     pub fn delete_route(&self, route: &Route) -> io::Result<()> {
         unless(

@@ -39,6 +39,7 @@ pub(super) const OWNER_PERSIST: u32 = 2 | 4;
 const SET_ANONYMOUS: u32 = 1;
 const SET_CONSTANT: u32 = 2;
 const SET_MAP: u32 = 8;
+const SET_TIMEOUT: u32 = 0x10;
 const SET_EVAL: u32 = 0x20;
 const LIST_ELEMENT: u16 = 1;
 /// Keeps an attribute below its limit of 64 KiB: an element of ours takes up to about a hundred bytes.
@@ -99,7 +100,7 @@ pub(super) fn probe(name: &str, flags: u32) -> Batch {
 
 /// Returns whether the parts that cannot be changed in place are equal.
 fn same_shape(old: &Table, new: &Table) -> bool {
-    let types = |set: &Set| (set.key, set.data, set.dynamic, set.capacity);
+    let types = |set: &Set| (set.key, set.data, set.dynamic, set.timeout_seconds, set.capacity);
     old.ownership == new.ownership
         && old.sets.diff(&new.sets).all(|item| match item {
             DiffItem::Update { old: (_, old), new: (_, new) } => types(old) == types(new),
@@ -281,6 +282,11 @@ impl<'a> Encoder<'a> {
         }
         if set.dynamic.is_some() {
             flags |= SET_EVAL;
+        }
+        if let Some(seconds) = set.timeout_seconds {
+            flags |= SET_TIMEOUT;
+            // NFTA_SET_TIMEOUT is in milliseconds.
+            self.writer.attribute(11, &(u64::from(seconds) * 1000).to_be_bytes());
         }
         self.writer.number(3, flags);
         self.writer.number(4, set.key.id);
@@ -480,9 +486,10 @@ fn write_expression(writer: &mut Writer, expression: &Expr, family: Family, set_
                 None => {}
             }
         }
-        Expr::Add { set, from } => {
+        Expr::Add { set, from } | Expr::Update { set, from } => {
             writer.text(1, set);
-            writer.number(3, 0); // NFT_DYNSET_OP_ADD
+            // NFT_DYNSET_OP_ADD, NFT_DYNSET_OP_UPDATE
+            writer.number(3, u32::from(matches!(expression, Expr::Update { .. })));
             writer.number(4, register(*from));
         }
         Expr::SourceNat(address) => {
@@ -550,7 +557,7 @@ fn name_of(expression: &Expr) -> &'static str {
         Expr::Cmp { .. } => "cmp",
         Expr::Immediate { .. } | Expr::Verdict(_) => "immediate",
         Expr::Lookup { .. } => "lookup",
-        Expr::Add { .. } => "dynset",
+        Expr::Add { .. } | Expr::Update { .. } => "dynset",
         Expr::Nat { .. } | Expr::SourceNat(_) => "nat",
         Expr::Masquerade | Expr::MasqueradeRandom => "masq",
         Expr::NumgenInc { .. } | Expr::NumgenRandom { .. } => "numgen",

@@ -186,6 +186,11 @@ pub enum Expr {
         set: String,
         from: Reg,
     },
+    /// Adds the value to a dynamic set, or starts its timeout again.
+    Update {
+        set: String,
+        from: Reg,
+    },
     /// `dnat to` an address and port in registers.
     Nat {
         address: Option<Reg>,
@@ -380,6 +385,16 @@ impl Rule {
         ])
     }
 
+    /// `update @<set> { ip saddr }`
+    pub fn remember_source(self, set: &str) -> Self {
+        self.with([saddr(), Expr::Update { set: set.to_owned(), from: R }])
+    }
+
+    /// `numgen inc mod <count> 0`: one of so many packets that get here.
+    pub fn one_in(self, count: u32) -> Self {
+        self.equals(Expr::NumgenInc { numbers: 0..count, to: R }, vec![0; 4])
+    }
+
     /// `ip saddr @<set>`
     pub fn source_in<A: Address>(self, set: &str) -> Self {
         self.with([
@@ -478,14 +493,6 @@ impl Rule {
             Expr::Immediate { to: R, value: address.octets().to_vec() },
             Expr::Immediate { to: Reg(1), value: port.to_be_bytes().to_vec() },
             Expr::Nat { address: Some(R), port: Some(Reg(1)) },
-        ])
-    }
-
-    /// `dnat to :<port>` (the destination stays or, on output, is the host itself)
-    pub fn redirect_port(self, port: u16) -> Self {
-        self.with([
-            Expr::Immediate { to: R, value: port.to_be_bytes().to_vec() },
-            Expr::Nat { address: None, port: Some(R) },
         ])
     }
 

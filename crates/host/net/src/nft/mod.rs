@@ -101,6 +101,17 @@ impl Table {
         Self { family, name: name.into(), ownership, sets: OrdMap::new(), chains: OrdMap::new() }
     }
 
+    /// Removes the sets and chains whose names begin with `prefix`.
+    pub(crate) fn remove_prefixed(&mut self, prefix: &str) {
+        let Self { sets, chains, .. } = self.clone();
+        for (name, _) in sets.range(prefix.to_owned()..).take_while(|(name, _)| name.starts_with(prefix)) {
+            self.sets.remove(name);
+        }
+        for (name, _) in chains.range(prefix.to_owned()..).take_while(|(name, _)| name.starts_with(prefix)) {
+            self.chains.remove(name);
+        }
+    }
+
     pub fn chain(&mut self, name: impl Into<String>, chain: Chain) {
         self.chains.insert(name.into(), Arc::new(chain));
     }
@@ -212,6 +223,8 @@ pub struct Set {
     pub data: Option<DataType>,
     /// For a set that rules fill ([`Expr::Add`]): limit for its elements, which are not in `elements`.
     pub dynamic: Option<u32>,
+    /// For such a set: the time for which an element stays after its last [`Expr::Update`].
+    pub timeout_seconds: Option<u32>,
     /// Limit for the elements of any other set. With one the kernel fills it faster, since it never resizes it.
     pub capacity: Option<u32>,
     pub elements: OrdMap<Bytes, Element>,
@@ -238,7 +251,15 @@ impl Set {
     }
 
     pub fn plain(key: DataType) -> Self {
-        Self { key, data: None, dynamic: None, capacity: None, elements: OrdMap::new(), numbered: OrdMap::new() }
+        Self {
+            key,
+            data: None,
+            dynamic: None,
+            timeout_seconds: None,
+            capacity: None,
+            elements: OrdMap::new(),
+            numbered: OrdMap::new(),
+        }
     }
 }
 

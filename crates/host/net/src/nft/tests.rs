@@ -210,7 +210,14 @@ fn a_saved_ruleset_can_be_loaded_again() {
     rules.prepare(&mut mesh, "ing0", address(240), SourceMode::Preserve);
     let ring = [12, 21].map(|last| Backend { address: address(last), port: 80 }).to_vec().into();
     let port = MeshPort { ring, masquerade: true, ..MeshPort::default() };
-    let only = MeshPort { ring: port.ring.backends[..1].to_vec().into(), ..port.clone() };
+    let clients = Some(vec![skep_model::kubernetes::policies::AddressRange { first: address(1), last: address(9) }]);
+    let only = MeshPort {
+        ring: port.ring.backends[..1].to_vec().into(),
+        affinity_seconds: Some(60),
+        clients,
+        addresses: vec![address(1)],
+        ..port.clone()
+    };
     let ports = [((Protocol::Tcp, 8080), port.clone()), ((Protocol::Tcp, 8081), only), ((Protocol::Udp, 53), port)];
     rules.update(&mut mesh, &ports.into());
     socket.apply(None, &mesh).unwrap();

@@ -38,11 +38,11 @@ fn port_name(key: &str) -> String {
 impl Overlay {
     /// Connects a namespace, unless it is connected. Returns the number of changes.
     pub fn attach(&self, endpoint: &Endpoint<'_>) -> io::Result<usize> {
-        self.attach_as(endpoint, self.with_prefix(endpoint.address))
+        self.attach_as(endpoint, Some(self.with_prefix(endpoint.address)))
     }
 
-    /// Like [`Self::attach`], but the interface gets `address` instead of the endpoint's own.
-    pub fn attach_as(&self, endpoint: &Endpoint<'_>, address: Ipv4Net) -> io::Result<usize> {
+    /// Like [`Self::attach`], but the interface gets `address`, or none, instead of the endpoint's own.
+    pub fn attach_as(&self, endpoint: &Endpoint<'_>, address: Option<Ipv4Net>) -> io::Result<usize> {
         let port = endpoint.port();
         let mac = mac_of(endpoint.address);
         let links = self.namespace.links();
@@ -52,7 +52,8 @@ impl Overlay {
                 near.master == Some(self.bridge) && near.peer == Some(far.index) && far.mac == Some(mac) && far.up;
             let has_six = |six| Ok::<_, io::Error>(inside.addresses6()?.contains(&(far.index, six)));
             let fits6 = self.ipv6_address(endpoint.address).map_or(Ok(true), has_six)?;
-            if fits && fits6 && inside.addresses()?.contains(&(far.index, address)) {
+            let present = inside.addresses()?;
+            if fits && fits6 && address.is_none_or(|address| present.contains(&(far.index, address))) {
                 return Ok(0);
             }
         }
@@ -78,11 +79,13 @@ impl Overlay {
         Ok(4)
     }
 
-    fn finish(&self, port: &str, mac: [u8; 6], endpoint: &Endpoint<'_>, address: Ipv4Net) -> io::Result<()> {
+    fn finish(&self, port: &str, mac: [u8; 6], endpoint: &Endpoint<'_>, address: Option<Ipv4Net>) -> io::Result<()> {
         fix_forwarding(self.namespace.links(), port, mac)?;
         let inside = endpoint.namespace.links();
         let index = inside.index(endpoint.ifname)?;
-        inside.add_address(index, address)?;
+        if let Some(address) = address {
+            inside.add_address(index, address)?;
+        }
         let six = self.ipv6_address(endpoint.address);
         if six.is_some() {
             enable_ipv6(endpoint.namespace, endpoint.ifname)?;

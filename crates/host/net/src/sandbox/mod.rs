@@ -5,7 +5,8 @@
 
 pub(crate) mod files;
 mod names;
+pub(crate) mod pod_files;
 mod record;
 
-pub(crate) use names::{ContainerNames, HostResolv, Reach, Zones, zone_of};
+pub(crate) use names::{ContainerNames, HostNames, HostResolv, Reach, Zones, zone_of};
 pub(crate) use record::{Endpoint, EndpointKind, Record};

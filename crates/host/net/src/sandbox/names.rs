@@ -142,6 +142,25 @@ impl From<&Record> for Reach {
     }
 }
 
+/// Source of the names for pods on the host's network.
+pub(crate) struct HostNames {
+    pub(crate) zones: Arc<Zones>,
+    pub(crate) network: NetworkId,
+    pub(crate) answer: AnswerFn,
+    pub(crate) host: Arc<HostResolv>,
+}
+
+impl Names for HostNames {
+    fn answer(&self, question: &Question) -> Answer {
+        let zones = self.zones.of(std::slice::from_ref(&self.network));
+        (self.answer)(&zones.iter().map(AsRef::as_ref).collect::<Vec<_>>(), question)
+    }
+
+    fn upstreams(&self) -> Vec<IpAddr> {
+        self.host.get().servers.iter().filter_map(|server| server.parse().ok()).collect()
+    }
+}
+
 /// Source of one container's names.
 pub(crate) struct ContainerNames {
     pub(crate) zones: Arc<Zones>,

@@ -1,9 +1,11 @@
 //! Record of a sandbox, as stored on disk.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use skep_model::kubernetes::services::{POD_NETWORK, pod_gateway};
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, INGRESS_NETWORK_NAME};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishedPort, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
@@ -72,12 +74,11 @@ impl Endpoint {
 
     /// Returns whether the endpoint leads out of the host.
     pub(crate) fn is_way_out(&self) -> bool {
-        matches!(
-            self.kind,
-            EndpointKind::Bridge { internal: false, .. }
-                | EndpointKind::Macvlan { internal: false }
-                | EndpointKind::WayOut { .. }
-        )
+        match self.kind {
+            EndpointKind::Bridge { internal, .. } | EndpointKind::Macvlan { internal } => !internal,
+            EndpointKind::WayOut { .. } => true,
+            EndpointKind::Overlay { .. } => self.info.gateway.is_some(),
+        }
     }
 
     /// Returns whether published ports lead to the endpoint. On a macvlan network, a container has all ports of its own
@@ -149,6 +150,12 @@ impl Record {
     /// resolve.
     pub(crate) fn needs_resolver(&self) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.is_visible() && endpoint.info.network_name != DEFAULT_NETWORK)
+    }
+
+    /// The address of the Service `kube-dns`, if the container is on the pods' network.
+    pub(crate) fn kube_dns(&self) -> Option<Ipv4Addr> {
+        let is_of_pods = |endpoint: &&Endpoint| endpoint.is_overlay() && endpoint.info.network_name == POD_NETWORK;
+        self.endpoints.iter().find(is_of_pods)?.info.address.map(pod_gateway)
     }
 
     /// Networks whose names are looked up, in order. The ingress network comes last.

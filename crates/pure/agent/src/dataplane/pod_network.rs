@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use skep_model::assignment::AssignmentSet;
-use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ResolvedService, ServiceBackend};
+use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ResolvedService, ServiceBackend, pod_gateway};
 use skep_model::plan::{Backend, MeshPort, PodNetworkPlan, Ring, ServicePort};
 use skep_model::service::Protocol;
 use skep_model::{NetworkId, NodeId, TaskId};
 
 use super::ring::{self, Candidate, fnv};
+use crate::host_pods;
 
 fn address_on(set: &AssignmentSet, network: &NetworkId, task: &TaskId) -> Option<Ipv4Addr> {
     set.endpoints.get(&(network.clone(), task.clone())).map(|endpoint| endpoint.address)
@@ -17,18 +18,28 @@ fn address_on(set: &AssignmentSet, network: &NetworkId, task: &TaskId) -> Option
 
 pub(super) fn plan(set: &AssignmentSet, self_node: &NodeId, network: &NetworkId) -> PodNetworkPlan {
     let api = set.cluster_services.get(API_SERVICE).and_then(|service| service.spec.address);
+    let kube_dns = set.networks.get(network).and_then(|network| network.spec.subnet).map(pod_gateway);
     let mut ports = Vec::new();
+    let mut affinities = BTreeMap::new();
     for service in set.cluster_services.values() {
-        let Some(address) = service.spec.address else { continue };
+        // Each pod's resolver answers for `kube-dns`, without a balancer.
+        let Some(address) = service.spec.address.filter(|address| Some(*address) != kube_dns) else { continue };
         let reach = |backend: &ServiceBackend| {
             (!service.spec.is_local_inside || backend.node.as_ref() == Some(self_node)).then_some(backend.address)
         };
         for port in &service.spec.ports {
             let destination = ServicePort { address, protocol: port.protocol, port: port.port };
+            affinities.extend(service.spec.affinity_seconds.map(|seconds| (destination, seconds)));
             ports.push((destination, ring_of(set, self_node, service, port, &reach)));
         }
     }
-    let mut plan = PodNetworkPlan { ports: ports.into_iter().collect(), api, ..PodNetworkPlan::default() };
+    let mut plan = PodNetworkPlan {
+        ports: ports.into_iter().collect(),
+        api,
+        affinities,
+        has_host_pods: host_pods::exist(set),
+        ..PodNetworkPlan::default()
+    };
     for (task, firewall) in &set.firewalls {
         plan.firewalls.extend(address_on(set, network, task).map(|address| (address, firewall.clone())));
     }
@@ -53,11 +64,17 @@ pub(super) fn mesh_ports(
             let is_near = !spec.is_local_outside || backend.node.as_ref() == Some(self_node);
             address_on(set, ingress, backend.task.as_ref().filter(|_| is_near)?)
         };
-        for (published, port) in spec.node_ports().chain(spec.balancer_ports().filter(|_| service.obstacle.is_none())) {
-            ports.insert(
-                published,
-                MeshPort { ring: ring_of(set, self_node, service, port, &reach), ..MeshPort::default() },
-            );
+        let mesh_port = |port: &ClusterPort| MeshPort {
+            ring: ring_of(set, self_node, service, port, &reach),
+            affinity_seconds: spec.affinity_seconds,
+            clients: spec.source_ranges.clone(),
+            ..MeshPort::default()
+        };
+        ports.extend(spec.node_ports().map(|(published, port)| (published, mesh_port(port))));
+        if service.obstacle.is_none() {
+            for (published, port) in spec.balancer_ports() {
+                ports.insert(published, MeshPort { addresses: spec.external_addresses.clone(), ..mesh_port(port) });
+            }
         }
     }
     ports

@@ -129,6 +129,10 @@ impl<'a> Assigner<'a> {
         wanted.extend(used().flat_map(|t| node_local(self.view, &t.spec.networks)));
         wanted.extend(self.attached.get(node_id).into_iter().flatten().cloned());
         wanted.extend(self.view.ingress_network().map(|n| n.id.clone()));
+        // A pod on the host's network has no address there, but calls Services through it.
+        if used().any(|task| task.identity().is_some()) {
+            wanted.extend(self.view.pod_network().map(|network| network.id.clone()));
+        }
         wanted.extend(self.routing.networks.iter().cloned());
         for id in wanted {
             let Some(network) = self.view.network(&id) else { continue };

@@ -8,7 +8,7 @@ use skep_access::swarm_ports;
 use skep_model::STACK_LABEL;
 use skep_model::kubernetes::calls::CallRule;
 use skep_model::kubernetes::services::{
-    API_SERVICE, ClusterPort, ClusterService, FixedBackends, PortTarget, ResolvedService, ServiceBackend,
+    API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE, PortTarget, ResolvedService, ServiceBackend, pod_gateway,
 };
 use skep_model::node::NodeState;
 use skep_model::pod_identity::PodNaming;
@@ -17,6 +17,7 @@ use skep_model::settings::KUBERNETES_PORT;
 use skep_model::task::TaskState;
 use skep_store::View;
 
+use super::listed::Listed;
 use super::pods::{Pod, Pods, is_reachable};
 use super::sources::Sources;
 use crate::routing::Routing;
@@ -24,7 +25,7 @@ use crate::routing::Routing;
 /// A load balancer on this port would lock the admins out of every host.
 const SSH: (Protocol, u16) = (Protocol::Tcp, 22);
 
-/// By `NAMESPACE/NAME`: the stored Services, that of the API, and one for each Docker service on the pods' network.
+/// By `NAMESPACE/NAME`: the stored Services, those of the API and DNS, and the Docker services on the pods' network.
 pub struct Services(pub BTreeMap<String, Arc<ResolvedService>>);
 
 /// The namespace in which the services of a stack are shown.
@@ -74,27 +75,29 @@ impl Resolution {
         let sources = Sources::of(view);
         let pods = Pods::of(view);
         let earlier = earlier.filter(|earlier| earlier.sources == sources);
+        let listed = Listed::of(view);
         let mut changed_pods = BTreeMap::new();
         let mut obstacles = obstacles(view);
         let of_stacks = view.services().filter_map(|service| of_docker(view, service));
         let mut found = Vec::from_iter(of_stacks.map(|(key, service)| (key, Arc::new(service))));
+        found.push((DNS_SERVICE.to_owned(), Arc::new(of_dns(view))));
         for (key, spec) in view.all::<ClusterService>().map(|stored| (stored.name, stored.spec)) {
             let Some((namespace, name)) = key.split_once('/') else { continue };
             let obstacle = obstacles.remove(key);
             let unchanged = earlier.and_then(|earlier| {
                 let find = || [pods.not_in(&earlier.pods, namespace), earlier.pods.not_in(&pods, namespace)].concat();
                 let changed = changed_pods.entry(namespace).or_insert_with(find);
-                let has_same_pods = !changed.iter().any(|pod| spec.selects(&pod.labels));
+                let is_backend = |pod: &&Pod| spec.selects(&pod.labels) || listed.names(key, spec, &pod.task.id);
+                let has_same_pods = !changed.iter().any(is_backend);
                 earlier.services.0.get(key).filter(|service| has_same_pods && service.obstacle == obstacle).cloned()
             });
             let resolve = || {
                 let pods = pods.in_namespace(namespace);
                 let selected = pods.iter().filter(|pod| spec.selects(&pod.labels));
                 let mut backends = Vec::from_iter(selected.filter_map(|pod| backend(name, spec, pod)));
-                if let Some(fixed) = view.get::<FixedBackends>(key).filter(|_| spec.selector.is_empty()) {
-                    backends.clone_from(&fixed.spec.0);
-                }
+                backends.extend(listed.backends(key, spec, pods));
                 backends.sort_by_key(|backend| backend.address);
+                backends.dedup();
                 let subsets = subsets(view, key, spec, pods);
                 Arc::new(ResolvedService { spec: spec.clone(), backends, obstacle, subsets })
             };
@@ -149,8 +152,8 @@ fn take_ports(holders: &mut BTreeMap<(Protocol, u16), String>, key: &str, spec: 
 
 fn backend(service_name: &str, spec: &ClusterService, pod: &Pod) -> Option<ServiceBackend> {
     let task = &pod.task;
-    // A successor that is only prepared is no pod yet. The members of a database need their names while they stop.
-    let is_stopping = task.status.state == TaskState::Running && spec.includes_unready && spec.address.is_none();
+    // A successor that is only prepared is no pod yet. The members of a database need each other while they stop.
+    let is_stopping = task.status.state == TaskState::Running && spec.includes_unready;
     let identity =
         task.identity().filter(|_| task.desired_state != TaskState::Ready && (task.is_wanted() || is_stopping))?;
     let hostname = match identity.naming {
@@ -192,6 +195,22 @@ fn of_api(view: &View) -> ResolvedService {
     let backends = managers.collect();
     let spec = ClusterService { address: view.api_address(), ports: vec![port], ..ClusterService::default() };
     ResolvedService { spec, backends, ..ResolvedService::default() }
+}
+
+/// It has no backends, because each pod's own resolver answers.
+fn of_dns(view: &View) -> ResolvedService {
+    const PORT: u16 = 53;
+    let ports = [("dns", Protocol::Udp), ("dns-tcp", Protocol::Tcp)].map(|(name, protocol)| ClusterPort {
+        name: name.to_owned(),
+        protocol,
+        port: PORT,
+        target: PortTarget::Number(PORT),
+        node_port: None,
+        app_protocol: None,
+    });
+    let address = view.pod_network().and_then(|network| network.spec.subnet).map(pod_gateway);
+    let spec = ClusterService { address, ports: ports.into(), ..ClusterService::default() };
+    ResolvedService { spec, ..ResolvedService::default() }
 }
 
 /// It has no ports, because its VIP passes all of them on.

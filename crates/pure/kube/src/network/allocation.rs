@@ -6,12 +6,15 @@ use std::net::Ipv4Addr;
 use serde_json::{Value, json};
 use skep_control::pod_network::holders_of_ports;
 use skep_kubeapi::Status;
-use skep_model::kubernetes::services::{ClusterService, service_addresses};
+use skep_model::kubernetes::services::{ClusterService, host_addresses, service_addresses};
 use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
 
 use super::ports::{number, protocol};
 use crate::json::Json;
 use crate::write::Write;
+
+/// The addresses that are kept for hosts that join later.
+const SPARE_HOST_ADDRESSES: usize = 256;
 
 /// Starts at a random place, so that a freed value is seldom the next to be given.
 fn pick<T>(write: &mut Write<'_>, all: impl Iterator<Item = T> + Clone, is_free: impl FnMut(&T) -> bool) -> Option<T> {
@@ -45,9 +48,13 @@ pub(super) fn address(write: &mut Write<'_>, spec: &mut Value, old: &Value) -> R
 fn new_address(write: &mut Write<'_>, asked: Option<&str>) -> Result<Ipv4Addr, Status> {
     let view = write.view;
     let network = view.pod_network().ok_or_else(|| Status::internal("the pods' network does not exist"))?;
-    let used = BTreeSet::from_iter(
+    let mut used = BTreeSet::from_iter(
         view.all::<ClusterService>().filter_map(|stored| stored.spec.address).chain(view.api_address()),
     );
+    let hosts = view.nodes().filter_map(|node| node.mesh_index).max().map_or(0, |last| usize::from(last) + 1);
+    let reserved = if asked.is_some() { hosts } else { hosts + SPARE_HOST_ADDRESSES };
+    let of_hosts = Vec::from_iter(host_addresses(&network.spec, &used).take(reserved));
+    used.extend(of_hosts);
     let mut all = service_addresses(&network.spec);
     let Some(asked) = asked else {
         return pick(write, all, |address| !used.contains(address))

@@ -1,16 +1,15 @@
-//! Endpoints and EndpointSlices. Both show the backends of a Service, and an admin's Endpoints also set them.
+//! Endpoints and EndpointSlices. Both show the backends of a Service, and those that users write set them.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use skep_control::pod_network::Services;
+use skep_control::pod_network::{Listed, Services};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
-use skep_model::kubernetes::services::{ClusterService, FixedBackends, ResolvedService, ServiceBackend};
+use skep_model::kubernetes::services::{ClusterService, ResolvedService, ServiceBackend};
 use skep_store::View;
 
-use super::ports::{key_of, number};
+use super::listed::{self, SERVICE_LABEL};
 use super::service_status::or_none;
 use crate::fields::{Fields, Use};
 use crate::json::Json;
@@ -18,16 +17,20 @@ use crate::kind::{Column, Kind, Scope};
 use crate::write::Write;
 use crate::{meta, names, namespaces};
 
-const MAX_FIXED_BACKENDS: usize = 1000;
 const MAX_IN_CELL: usize = 3;
 
 pub(crate) struct Endpoints;
 pub(crate) struct EndpointSlices;
 
-/// The backends that have the same port numbers, with those ports.
-fn subsets(service: &ResolvedService) -> Vec<(Value, Vec<&ServiceBackend>)> {
+/// The backends that have the same port numbers, with those ports. Those of users' own slices are left out.
+fn subsets<'a>(view: &View, owner: &ObjectName, service: &'a ResolvedService) -> Vec<(Value, Vec<&'a ServiceBackend>)> {
+    let listed = Listed::of(view);
+    let in_slices = listed.in_slices(&format!("{}/{}", owner.namespace, owner.name));
+    let in_slices = BTreeSet::from_iter(in_slices.iter().map(|backend| backend.address));
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    service.backends.iter().for_each(|backend| groups.entry(&backend.ports).or_default().push(backend));
+    for backend in service.backends.iter().filter(|backend| !in_slices.contains(&backend.address)) {
+        groups.entry(&backend.ports).or_default().push(backend);
+    }
     let show = |numbers: &BTreeMap<String, u16>| {
         Value::from_iter(service.spec.ports.iter().filter_map(|port| {
             Some(json!({"name": port.name, "port": numbers.get(&port.name)?, "protocol": port.protocol.as_str().to_uppercase()}))
@@ -111,47 +114,8 @@ impl Kind for Endpoints {
         ]
     }
 
-    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
-        // They could lead a route to the pods of another namespace.
-        if object["subsets"] != old.unwrap_or(&Value::Null)["subsets"] {
-            write.needs_admin("the addresses of Endpoints");
-        }
-        let is_usable = |address: &Ipv4Addr| {
-            !(address.is_loopback() || address.is_link_local() || address.is_unspecified() || address.is_multicast())
-        };
-        let mut backends = Vec::new();
-        for (index, subset) in object["subsets"].items().iter().enumerate() {
-            let invalid = |member: &str, why: &str| write.invalid(format!("subsets[{index}].{member}"), why);
-            let ports = subset["ports"]
-                .items()
-                .iter()
-                .map(|port| Some((port["name"].text().to_owned(), number(&port["port"])?)));
-            let ports: BTreeMap<_, _> =
-                ports.collect::<Option<_>>().ok_or_else(|| invalid("ports", "must be between 1 and 65535"))?;
-            for entry in subset["addresses"].items() {
-                if backends.len() == MAX_FIXED_BACKENDS {
-                    return Err(invalid(
-                        "addresses",
-                        &format!("Endpoints have at most {MAX_FIXED_BACKENDS} addresses"),
-                    ));
-                }
-                let address = entry["ip"].text().parse().ok().filter(is_usable);
-                let address = address.ok_or_else(|| {
-                    invalid("addresses", "must be IPv4 addresses of machines, and not loopback or link-local")
-                })?;
-                let hostname = entry["hostname"].text().to_lowercase();
-                backends.push(ServiceBackend {
-                    address,
-                    task: None,
-                    node: None,
-                    hostname,
-                    is_ready: true,
-                    ports: ports.clone(),
-                });
-            }
-        }
-        write.put(&key_of(object), FixedBackends(backends));
-        Ok(())
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        listed::write_endpoints(write, object)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -172,7 +136,7 @@ impl Kind for Endpoints {
             in_scope(&Services::of(view), scope).into_iter().filter(|(owner, _)| !is_left_to_user(owner))
         {
             let mut object = begin(view, self.resource(), &owner, "", service);
-            object["subsets"] = subsets(service).into_iter().map(show_subset).collect();
+            object["subsets"] = subsets(view, &owner, service).into_iter().map(show_subset).collect();
             objects.push(object);
         }
         objects
@@ -197,24 +161,32 @@ impl Kind for EndpointSlices {
     }
 
     fn fields(&self) -> Fields {
-        &[("addressType endpoints ports", Use::Refused("list a Service's backends in Endpoints of the same name"))]
+        &[
+            ("addressType endpoints ports", Use::Done),
+            (
+                "endpoints.conditions.serving endpoints.conditions.terminating endpoints.deprecatedTopology \
+                 endpoints.hints endpoints.nodeName endpoints.targetRef endpoints.zone ports.appProtocol",
+                Use::NoEffect("only the ready addresses and their ports count"),
+            ),
+        ]
     }
 
-    fn write(&self, write: &mut Write<'_>, _object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
-        Err(write.forbidden("skep computes all EndpointSlices: write Endpoints"))
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        listed::write_slice(write, object, old)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
         let show = |backend: &ServiceBackend| {
-            let conditions = json!({"ready": backend.is_ready, "serving": backend.is_ready, "terminating": false});
+            let is_ending = backend.task.as_ref().and_then(|id| view.task(id)).is_some_and(|task| !task.is_wanted());
+            let conditions = json!({"ready": backend.is_ready, "serving": backend.is_ready, "terminating": is_ending});
             with_origin(view, backend, json!({"addresses": [backend.address], "conditions": conditions}))
         };
         let mut objects = Vec::new();
         for (owner, service) in in_scope(&Services::of(view), scope) {
-            for (ports, backends) in subsets(service) {
+            for (ports, backends) in subsets(view, &owner, service) {
                 let suffix = format!("-{:.5}", names::short_hash(&ports.to_string()));
                 let mut object = begin(view, self.resource(), &owner, &suffix, service);
-                object["metadata"]["labels"]["kubernetes.io/service-name"] = owner.name.as_str().into();
+                object["metadata"]["labels"][SERVICE_LABEL] = owner.name.as_str().into();
                 object["addressType"] = "IPv4".into();
                 object["endpoints"] = backends.into_iter().map(show).collect();
                 object["ports"] = ports;

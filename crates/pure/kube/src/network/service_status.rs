@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 use skep_control::pod_network::Services;
 use skep_model::kubernetes::ObjectName;
-use skep_model::kubernetes::services::{PortTarget, ResolvedService, ServiceBackend};
+use skep_model::kubernetes::services::{DNS_SERVICE, PortTarget, ResolvedService, ServiceBackend};
 use skep_model::node::NodeState;
 use skep_model::selector::Selector;
 use skep_store::View;
 
+use super::exposure::is_own_balancer;
 use super::ports::key_of;
 use crate::json::Json;
 use crate::kind::{Column, Scope};
@@ -40,6 +41,7 @@ fn external_addresses(object: &Value) -> String {
     match (object["spec"]["type"].text(), object["status"]["loadBalancer"]["ingress"].items()) {
         ("ExternalName", _) => object["spec"]["externalName"].text().to_owned(),
         ("LoadBalancer", []) => "<pending>".to_owned(),
+        (_, []) => object["spec"]["externalIPs"].texts().join(","),
         (_, hosts) => Vec::from_iter(hosts.iter().map(|host| host["ip"].text())).join(","),
     }
 }
@@ -55,7 +57,7 @@ fn ports(object: &Value) -> String {
 pub(super) fn add(view: &View, object: &mut Value) {
     object["status"] = json!({"loadBalancer": {}});
     let has_ports = || Services::of(view).0.get(&key_of(object)).is_some_and(|service| service.obstacle.is_none());
-    if object["spec"]["type"] == "LoadBalancer" && has_ports() {
+    if is_own_balancer(&object["spec"]) && has_ports() {
         let hosts =
             view.nodes().filter(|node| node.status.state != NodeState::Down).filter_map(|node| node.status.vtep());
         object["status"]["loadBalancer"]["ingress"] =
@@ -77,6 +79,9 @@ pub(super) fn derived(view: &View, scope: Scope<'_>) -> Vec<Value> {
             Some(json!({"name": port.name, "protocol": port.protocol.as_str().to_uppercase(), "port": port.port, "targetPort": target}))
         });
         object["spec"] = json!({"type": "ClusterIP", "clusterIP": address, "clusterIPs": [address], "ports": Value::from_iter(ports)});
+        if key == DNS_SERVICE {
+            object["metadata"]["labels"] = json!({"k8s-app": "kube-dns"});
+        }
         add(view, &mut object);
         Some(object)
     };

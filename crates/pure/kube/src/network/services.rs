@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService};
+use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE};
 use skep_model::service::Protocol;
 use skep_store::View;
 
+use super::exposure::{self, NO_HEALTH_PORT, ON_EVERY_HOST};
 use super::ports::{key_of, number, protocol, target};
 use super::{allocation, service_status};
 use crate::fields::{Fields, Use};
@@ -18,8 +19,8 @@ use crate::write::Write;
 /// Each port is a chain of rules in every pod.
 const MAX_PORTS: usize = 200;
 const SSH: (Protocol, u16) = (Protocol::Tcp, 22);
-const ON_EVERY_HOST: &str = "a LoadBalancer has its ports on the addresses of every host";
-const USE_A_POLICY: &str = "pods see their clients' addresses, so limit them by a NetworkPolicy with an ipBlock";
+/// Kubernetes' default. From this timeout on, a hash keeps a client with its pod, on all hosts alike.
+const LASTING_AFFINITY_SECONDS: u32 = 10_800;
 
 pub(crate) struct Services;
 
@@ -35,26 +36,19 @@ impl Kind for Services {
                 Use::Done,
             ),
             ("spec.externalTrafficPolicy spec.internalTrafficPolicy spec.publishNotReadyAddresses", Use::Done),
-            ("spec.allocateLoadBalancerNodePorts", Use::Done),
+            ("spec.allocateLoadBalancerNodePorts spec.sessionAffinityConfig", Use::Done),
             ("spec.ipFamilies", Use::Only(&["IPv4"], "pods have IPv4 addresses")),
             ("spec.ipFamilyPolicy", Use::Only(&["SingleStack", "PreferDualStack"], "pods have IPv4 addresses")),
-            (
-                "spec.sessionAffinityConfig",
-                Use::NoEffect("a client keeps its pod for as long as the pods stay the same"),
-            ),
             ("spec.trafficDistribution", Use::NoEffect("all ready pods get connections")),
-            (
-                "spec.healthCheckNodePort",
-                Use::Refused("a host without a pod refuses connections, so check the port itself"),
-            ),
-            ("spec.externalIPs spec.loadBalancerIP spec.loadBalancerClass", Use::Refused(ON_EVERY_HOST)),
-            ("spec.loadBalancerSourceRanges", Use::Refused(USE_A_POLICY)),
+            ("spec.healthCheckNodePort", Use::NoEffect(NO_HEALTH_PORT)),
+            ("spec.loadBalancerIP", Use::NoEffect(ON_EVERY_HOST)),
+            ("spec.externalIPs spec.loadBalancerClass spec.loadBalancerSourceRanges", Use::Done),
         ]
     }
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         let key = key_of(object);
-        check_annotations(write, object)?;
+
         let (spec, old) = (&mut object["spec"], &old.unwrap_or(&Value::Null)["spec"]);
         if spec["ports"].items().len() > MAX_PORTS {
             return Err(write.invalid("spec.ports", format!("a Service has at most {MAX_PORTS} ports")));
@@ -71,19 +65,20 @@ impl Kind for Services {
                 app_protocol: port["appProtocol"].as_str().map(str::to_owned),
             })
         });
-        let service = ClusterService {
+        let mut service = ClusterService {
             address,
             external_name: (spec["type"] == "ExternalName")
                 .then(|| spec["externalName"].text().trim_end_matches('.').to_owned()),
             selector: spec["selector"].text_map(),
             ports: ports.collect(),
-            is_load_balancer: spec["type"] == "LoadBalancer",
+            affinity_seconds: affinity_seconds(spec),
             by_client: spec["sessionAffinity"] == "ClientIP",
             is_local_inside: spec["internalTrafficPolicy"] == "Local",
             is_local_outside: spec["externalTrafficPolicy"] == "Local",
             includes_unready: spec["publishNotReadyAddresses"].is_true(),
             ..ClusterService::default()
         };
+        exposure::compile(write, object, &mut service)?;
         check_new_ports(write, &key, &service)?;
         write.put(&key, service);
         Ok(())
@@ -99,7 +94,7 @@ impl Kind for Services {
     }
 
     fn comes_back(&self, object: &Value) -> bool {
-        key_of(object) == API_SERVICE
+        [API_SERVICE, DNS_SERVICE].contains(&key_of(object).as_str())
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -107,26 +102,9 @@ impl Kind for Services {
     }
 }
 
-/// Clouds keep a load balancer private by annotations. Here it would be open to all.
-fn check_annotations(write: &Write<'_>, object: &Value) -> Result<(), Status> {
-    let guards = |(key, value): &(String, String)| {
-        let text = format!("{key}={value}").to_lowercase();
-        // Only the key tells, because kubectl keeps the whole manifest in the value of an annotation.
-        let is_of_balancer =
-            ["load-balancer", "loadbalancer", "address-pool"].iter().any(|word| key.to_lowercase().contains(word));
-        is_of_balancer
-            && value != "false"
-            && ["internal", "private", "source-ranges", "allow", "firewall", "disable-public"]
-                .iter()
-                .any(|word| text.contains(word))
-    };
-    match object["metadata"]["annotations"].text_map().into_iter().find(guards) {
-        Some((key, _)) if object["spec"]["type"] == "LoadBalancer" => Err(write.invalid(
-            format!("metadata.annotations[{key}]"),
-            format!("skep does not carry out this annotation: {USE_A_POLICY}"),
-        )),
-        _ => Ok(()),
-    }
+fn affinity_seconds(spec: &Value) -> Option<u32> {
+    let seconds = u32::try_from(spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"].as_u64()?).ok()?;
+    (spec["sessionAffinity"] == "ClientIP" && (1..LASTING_AFFINITY_SECONDS).contains(&seconds)).then_some(seconds)
 }
 
 fn check_new_ports(write: &mut Write<'_>, key: &str, service: &ClusterService) -> Result<(), Status> {

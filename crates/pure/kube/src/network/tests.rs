@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 use skep_control::dispatch::assignments;
 use skep_control::pod_network::Services;
 use skep_model::kubernetes::policies::{AllowedPeers, PodFirewall};
+use skep_model::plan::HostPlan;
+use skep_model::service::Protocol;
 
 use crate::json::Json;
 use crate::names::find_task;
@@ -89,7 +91,7 @@ fn the_second_load_balancer_of_a_port_waits_for_the_first() {
 }
 
 #[test]
-fn only_an_admin_publishes_a_port_or_lists_backends() {
+fn only_an_admin_publishes_a_port_or_lists_a_foreign_backend() {
     let mut cluster = Cluster::new();
     cluster.act_as("operator:default");
     cluster.apply(&service("web", "ports: [{port: 80}]")).unwrap();
@@ -169,10 +171,120 @@ fn a_change_of_a_pod_resolves_only_the_services_that_select_it() {
     assert!(now.service_variables["default"].contains(&"WEB_SERVICE_PORT=81".to_owned()));
 }
 
+/// The plan of the pod's host.
+fn plan_at(cluster: &Cluster, pod: &str) -> HostPlan {
+    let node = find_task(cluster.view(), "default", pod).unwrap().node_id.clone().unwrap();
+    skep_agent::dataplane::plan(&assignments(cluster.view(), &node), &node, 0)
+}
+
+fn backends(cluster: &Cluster, service: &str) -> Vec<Ipv4Addr> {
+    Services::of(cluster.view()).0[&format!("default/{service}")]
+        .backends
+        .iter()
+        .map(|backend| backend.address)
+        .collect()
+}
+
 #[test]
-fn a_pod_on_the_hosts_network_is_warned_that_it_reaches_no_service() {
+fn a_pod_on_the_hosts_network_gives_its_host_the_services_and_their_names() {
     let mut cluster = Cluster::new();
-    let spec = "{hostNetwork: true, containers: [{name: main, image: busybox}]}";
+    let spec = "{hostNetwork: true, dnsPolicy: ClusterFirstWithHostNet, containers: [{name: main, image: busybox}]}";
     cluster.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: one}}, spec: {spec}}}")).unwrap();
-    assert!(cluster.warnings.concat().contains("with hostNetwork a pod reaches no Service"));
+    cluster.settle();
+    let dns = find_task(cluster.view(), "default", "one").unwrap().spec.container.dns.clone().unwrap();
+    assert_eq!(dns.search[0], "default.svc.cluster.local");
+    let overlay = plan_at(&cluster, "one").overlays.remove(&cluster.view().pod_network().unwrap().id).unwrap();
+    assert!(overlay.pods.has_host_pods);
+    assert_eq!(
+        overlay.zone.cluster.unwrap().names["kube-dns.kube-system.svc.cluster.local"],
+        [overlay.gateway.unwrap()]
+    );
+    let of_host = format!("clusterIP: {}, ports: [{{port: 80}}]", overlay.pods.host_address.unwrap());
+    assert_eq!(cluster.apply(&service("web", &of_host)).unwrap_err().code(), 422);
+}
+
+#[test]
+fn an_operator_lists_an_own_pod_and_the_entry_ends_with_that_pod() {
+    let mut cluster = with_pods();
+    let one = address(&cluster, "one");
+    cluster
+        .apply("{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {type: NodePort, ports: [{port: 80}]}}")
+        .unwrap();
+    cluster.apply("{apiVersion: v1, kind: Namespace, metadata: {name: other}}").unwrap();
+    let endpoints = |namespace: &str| {
+        let subset = json!({"addresses": [{"ip": one}], "ports": [{"port": 81}]});
+        let metadata = json!({"name": "db", "namespace": namespace});
+        json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata, "subsets": [subset]}).to_string()
+    };
+    cluster.act_as("operator:other");
+    assert_eq!(cluster.apply(&endpoints("other")).unwrap_err().code(), 403);
+    cluster.act_as("operator:default");
+    cluster.apply(&endpoints("default")).unwrap();
+    cluster.settle();
+    assert_eq!(backends(&cluster, "db"), [one]);
+    assert_eq!(plan_at(&cluster, "one").ingress.unwrap().ports.pop_first().unwrap().1.ring.backends.len(), 1);
+
+    cluster.delete("pods", "default", "one").unwrap();
+    cluster.settle();
+    assert!(backends(&cluster, "db").is_empty());
+    cluster.patch("endpoints", "default", "db", json!({"metadata": {"annotations": {"leader": "none"}}})).unwrap();
+    assert!(backends(&cluster, "db").is_empty());
+}
+
+#[test]
+fn a_slice_adds_its_ready_addresses_to_the_service_that_its_label_names() {
+    let mut cluster = Cluster::new();
+    for name in ["first", "second"] {
+        cluster.apply(&service(name, "ports: [{port: 80}]")).unwrap();
+    }
+    for (name, other) in [("first", "second"), ("second", "first")] {
+        let slice = json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"name": "own", "labels": {"kubernetes.io/service-name": name}}, "ports": [{"port": 81}],
+            "endpoints": [{"addresses": ["192.0.2.1"]}, {"addresses": ["192.0.2.2"], "conditions": {"ready": false}}],
+        });
+        cluster.apply(&slice.to_string()).unwrap();
+        assert_eq!([backends(&cluster, name), backends(&cluster, other)], [vec![Ipv4Addr::new(192, 0, 2, 1)], vec![]]);
+        assert!(!cluster.list("endpointslices", "default").iter().any(|slice| slice.name().starts_with(name)));
+    }
+    cluster.delete("endpointslices", "default", "own").unwrap();
+    assert!(backends(&cluster, "second").is_empty());
+}
+
+#[test]
+fn a_terminating_pod_stays_only_in_a_service_that_publishes_unready_ones() {
+    let mut cluster = with_pods();
+    cluster.apply(&service("ready", "ports: [{port: 80}]")).unwrap();
+    cluster.apply(&service("all", "publishNotReadyAddresses: true, ports: [{port: 80}]")).unwrap();
+    cluster.delete("pods", "default", "one").unwrap();
+    while cluster.tick() {}
+    assert_eq!(["ready", "all"].map(|name| backends(&cluster, name).len()), [1, 2]);
+}
+
+#[test]
+fn the_guards_of_a_published_port_reach_the_hosts_and_only_an_admin_changes_them() {
+    let mut cluster = with_pods();
+    let ranges = "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], ports: [{port: 81, nodePort: 30081}]";
+    cluster.apply(&service("ranges", ranges)).unwrap();
+    cluster.apply(&service("external", "externalIPs: [192.0.2.7], ports: [{port: 82}]")).unwrap();
+    cluster.apply(&service("class", "type: LoadBalancer, loadBalancerClass: vpn, ports: [{port: 83}]")).unwrap();
+    let ports = plan_at(&cluster, "one").ingress.unwrap().ports;
+    for number in [81, 30081] {
+        assert_eq!(ports[&(Protocol::Tcp, number)].clients.as_ref().unwrap()[0].last, Ipv4Addr::new(192, 0, 2, 255));
+    }
+    assert_eq!(ports[&(Protocol::Tcp, 82)].addresses, [Ipv4Addr::new(192, 0, 2, 7)]);
+    assert!(!ports.contains_key(&(Protocol::Tcp, 83)));
+
+    cluster.act_as("operator:default");
+    for (name, spec) in [
+        ("ranges", json!({"loadBalancerSourceRanges": null})),
+        ("external", json!({"externalIPs": ["192.0.2.8"]})),
+        ("class", json!({"loadBalancerClass": null})),
+    ] {
+        assert_eq!(
+            cluster.patch("services", "default", name, json!({"spec": spec})).unwrap_err().code(),
+            403,
+            "{name}"
+        );
+    }
 }

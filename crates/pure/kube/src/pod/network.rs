@@ -14,13 +14,11 @@ use skep_model::task::DnsConfig;
 
 use super::values::{containers, number};
 use crate::json::Json;
+use crate::names;
 use crate::write::Write;
 
 pub(super) fn compile(write: &mut Write<'_>, pod: &Value, place: &str, spec: &mut ServiceSpec) -> Result<(), Status> {
     let is_on_host = pod["hostNetwork"].is_true();
-    if is_on_host {
-        write.warn("with hostNetwork a pod reaches no Service, not even the API's: use hostPort, or a NodePort");
-    }
     let target = if is_on_host { HOST } else { POD_NETWORK }.to_owned();
     spec.task.networks = vec![NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }];
     let published = ports(pod).filter_map(|port| host_port(port, is_on_host).transpose()).collect::<Result<_, _>>();
@@ -30,8 +28,16 @@ pub(super) fn compile(write: &mut Write<'_>, pod: &Value, place: &str, spec: &mu
 
     let line = |alias: &Value| format!("{} {}", alias["ip"].text(), alias["hostnames"].texts().join(" "));
     spec.task.container.hosts = pod["hostAliases"].items().iter().map(line).collect();
-    spec.task.container.dns = Some(dns(&write.name.namespace, pod));
+    spec.task.container.dns = present_dns(write, spec).or_else(|| Some(dns(&write.name.namespace, pod)));
     Ok(())
+}
+
+/// Release 0.2.0 gave pods on the host's network other settings, and an unchanged template must replace no pod.
+fn present_dns(write: &Write<'_>, spec: &ServiceSpec) -> Option<DnsConfig> {
+    let present = &names::service_of(write.view, &write.name)?.spec.task;
+    let is_unchanged = present.pod.as_ref()?.identity == spec.task.pod.as_ref()?.identity;
+    // A user's own pod cannot change its DNS.
+    if is_unchanged || write.name.resource == "pods" { present.container.dns.clone() } else { None }
 }
 
 fn ports(pod: &Value) -> impl Iterator<Item = &Value> {
@@ -91,7 +97,7 @@ fn dns(namespace: &str, pod: &Value) -> DnsConfig {
         // An empty list would mean the host's domains.
         "None" if dns.search.is_empty() => dns.search.push(".".to_owned()),
         "None" | "Default" => {}
-        _ if pod["hostNetwork"].is_true() => {}
+        policy if pod["hostNetwork"].is_true() && policy != "ClusterFirstWithHostNet" => {}
         _ => {
             let domains =
                 [format!("{namespace}.svc.cluster.local"), "svc.cluster.local".into(), "cluster.local".into()];

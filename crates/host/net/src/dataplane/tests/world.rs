@@ -228,6 +228,7 @@ impl World {
 
 pub(super) fn attachment(task: &Task) -> Attachment {
     Attachment {
+        role: crate::dataplane::LinkRole::Plain,
         container_id: task.id.clone(),
         network_id: network(),
         namespace: task.namespace.clone(),
