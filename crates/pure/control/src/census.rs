@@ -18,6 +18,7 @@ use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
 pub(crate) use skep_model::task_end::{has_ended_well, has_failed};
 use skep_model::verdict::SiteCheck;
+use skep_model::workload::{PodEdit, Remains};
 use skep_store::{Format, SlotKey, View};
 
 pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
@@ -53,7 +54,7 @@ impl Census {
         };
         let desired = match service.spec.mode {
             _ if view.is_stopped(&service.id) => 0,
-            _ if timetable.is_some() => {
+            _ if timetable.is_some() || !replaces_pods(service) => {
                 view.tasks_of_service(&service.id).filter(|task| task.is_live() && !view.is_lost(task)).count() as u64
             }
             Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
@@ -76,6 +77,16 @@ impl Census {
         let needed = if service.spec.mode == Mode::Global { desired } else { desired.saturating_sub(exited) };
         Self { running, desired, completed, exited, missing: needed.saturating_sub(running) }
     }
+}
+
+/// Whether the pod has left its workload by a change of its labels. It stays in the service, and counts for nothing.
+pub fn is_released(view: &View, task: &Task) -> bool {
+    task.identity().is_some() && view.get::<PodEdit>(task.id.as_str()).is_some_and(|edit| edit.spec.is_released)
+}
+
+/// False for a service of which only pods have outlived its Kubernetes object.
+pub(crate) fn replaces_pods(service: &Service) -> bool {
+    matches!(service.remains(), None | Some(Remains::Controllers))
 }
 
 /// The slots in which a task of the present template has ended well, and no other has followed it.

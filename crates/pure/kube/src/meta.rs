@@ -71,6 +71,23 @@ pub fn owner_reference(owner: &Value) -> Value {
     })
 }
 
+pub(crate) fn owners(object: &Value) -> &[Value] {
+    object["metadata"]["ownerReferences"].items()
+}
+
+pub(crate) fn remove_owner(object: &mut Value, uid: &str) {
+    retain(object, "ownerReferences", &|owner| owner["uid"] != uid);
+}
+
+/// Keeps some items of a list in the metadata. An empty list is left out.
+pub(crate) fn retain(object: &mut Value, list: &str, is_kept: &dyn Fn(&Value) -> bool) {
+    let Some(Value::Array(items)) = object["metadata"].get_mut(list) else { return };
+    items.retain(is_kept);
+    if items.is_empty() {
+        object["metadata"].remove_member(list);
+    }
+}
+
 pub fn is_terminating(object: &Value) -> bool {
     object["metadata"]["deletionTimestamp"].is_string()
 }

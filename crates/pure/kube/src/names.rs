@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 use skep_model::STACK_LABEL;
 use skep_model::automation::cron;
@@ -120,10 +119,8 @@ pub fn find_task<'a>(view: &'a View, namespace: &str, pod: &str) -> Option<&'a A
 
 /// A pod that a user made has the uid of its document, also after that is deleted.
 pub fn pod_uid(_view: &View, task: &Task) -> String {
-    let own = task.identity().filter(|identity| matches!(identity.naming, PodNaming::Fixed(_)));
-    let template = own.and_then(|identity| serde_json::from_str::<Value>(&identity.template).ok());
-    let uid = template.as_ref().and_then(|template| template["metadata"]["uid"].as_str());
-    uid.map_or_else(|| meta::uid(task.id.as_str()), str::to_owned)
+    let own = task.spec.setup().and_then(|setup| setup.uid.clone());
+    own.unwrap_or_else(|| meta::uid(task.id.as_str()))
 }
 
 /// In the order of `TaskSpec::containers`, so the main one comes first.

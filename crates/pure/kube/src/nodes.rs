@@ -16,6 +16,7 @@ pub(crate) use self::leases::Leases;
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
+use crate::placement::extended;
 use crate::write::Write;
 
 const MAX_TAINTS: usize = 32;
@@ -58,7 +59,10 @@ impl Kind for Nodes {
             (true, closed) => closed,
         };
         let marks = NodeMarks {
-            resources: node.extended_resources().to_vec(),
+            resources: match object["status"].get("capacity") {
+                Some(capacity) => extended::of_capacity(write, capacity)?,
+                None => node.extended_resources().to_vec(),
+            },
             taints: taints(write, node, object)?,
             annotations: object["metadata"]["annotations"].text_map(),
         };

@@ -1,5 +1,6 @@
 //! Compiles the rules for a pod's placement.
 
+pub(crate) mod extended;
 mod priorities;
 
 use std::time::Duration;
@@ -51,6 +52,10 @@ pub(crate) fn compile(write: &Write<'_>, template: &Value, path: &str, spec: &mu
     // In Kubernetes such a pod bypasses the scheduler.
     if !pod.value["nodeName"].text().is_empty() {
         rules.tolerations.push(Toleration { effect: Some(TaintEffect::NoSchedule), ..Toleration::default() });
+    }
+    let generic = extended::of_pod(write.view, pod.value);
+    if !generic.is_empty() {
+        spec.task.resources.get_or_insert_default().generic = generic;
     }
     spec.pod_mut().scheduling = (rules != Scheduling::default()).then(|| Box::new(rules));
     Ok(())

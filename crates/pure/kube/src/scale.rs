@@ -1,17 +1,12 @@
 //! The subresource `scale` of a workload.
 
 use serde_json::{Value, json};
-use skep_model::selector::Selector;
 
-use crate::json::Json;
 use crate::selectors;
 
 pub fn scale_of(workload: &Value) -> Value {
     let spec = &workload["spec"];
-    let selector = match workload["kind"].text() {
-        "ReplicationController" => Selector::of_labels(spec["selector"].text_map()),
-        _ => selectors::from_json(&spec["selector"]),
-    };
+    let selector = selectors::of_workload(workload);
     let copied = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
     json!({
         "kind": "Scale",

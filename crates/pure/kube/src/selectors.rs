@@ -12,6 +12,15 @@ pub fn from_json(selector: &Value) -> Selector {
     Selector(requirements)
 }
 
+pub(crate) fn of_workload(workload: &Value) -> Selector {
+    let selector = &workload["spec"]["selector"];
+    if workload["kind"] == "ReplicationController" {
+        Selector::of_labels(selector.text_map())
+    } else {
+        from_json(selector)
+    }
+}
+
 /// Nothing meets an expression that cannot be read.
 pub fn requirement(expression: &Value) -> LabelRequirement {
     let values = expression["values"].texts();

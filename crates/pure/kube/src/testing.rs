@@ -14,7 +14,7 @@ use skep_model::assignment::TaskReport;
 use skep_model::node::{self, Availability, NodeDescription};
 use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ClusterId, NodeId, Timestamp, cluster};
-use skep_store::{Batch, Change, Store, View};
+use skep_store::{Batch, Change, Format, Store, View};
 
 use crate::json::Json;
 use crate::kind::Scope;
@@ -43,7 +43,8 @@ impl Cluster {
         let user = User::Person { name: "tester".into(), role: Role::Admin };
         let mut swarm = Self { store: Store::new(), ids: SeededIds(1), now: START, user, warnings: Vec::new() };
         let founding = membership::found(cluster::Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
-        swarm.commit([founding, vec![Change::Migrate]].concat());
+        let first = Batch::new(START, [founding, vec![Change::Migrate]].concat()).needing(Format::NEWEST);
+        swarm.store.apply(1, 1, &first).unwrap();
         (1..=3).for_each(|number| swarm.add_node(number));
         let switch = [("kubernetes.enabled".to_owned(), Some("true".to_owned()))];
         swarm.ask(&Caller::OWNER, &Intent::UpdateSettings(switch.into())).unwrap();

@@ -3,6 +3,9 @@
 mod body;
 mod compile;
 mod delete;
+mod dependents;
+mod owners;
+mod removal;
 mod request;
 mod reviews;
 mod sweep;
@@ -35,7 +38,7 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let mut write = Write::new(view, request.now, request.random, name);
     write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
     let mut outcome = match (&request.verb, request.subresource.as_str()) {
-        (Verb::Delete(options), "") => delete::delete(&mut write, kind, resource, options)?,
+        (Verb::Delete(options), "") => delete::delete(&mut write, kind, request, options)?,
         (Verb::Create(eviction), "eviction") => delete::evict(&mut write, kind, resource, eviction)?,
         (_, "") => update::object(&mut write, kind, request)?,
         (Verb::Replace(_) | Verb::Patch(..), "scale") => update::scale(&mut write, kind, request)?,

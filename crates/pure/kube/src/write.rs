@@ -26,6 +26,8 @@ pub(crate) struct Write<'a> {
     pub(crate) name: ObjectName,
     /// The grace period that a deletion asks for.
     pub(crate) grace_seconds: Option<u64>,
+    /// True if a derived object is deleted that should show until its pods have ended.
+    pub(crate) is_in_foreground: bool,
     /// True if an admin asks. False in the leader's chores, which may complete an operator's request.
     pub(crate) is_by_admin: bool,
     pub(crate) warnings: Vec<String>,
@@ -48,6 +50,7 @@ pub(crate) enum FollowUp {
     Recompile(ObjectName),
     Create(Value),
     Delete(ObjectName),
+    DeleteInForeground(ObjectName),
 }
 
 impl<'a> Write<'a> {
@@ -57,6 +60,7 @@ impl<'a> Write<'a> {
             now,
             name,
             grace_seconds: None,
+            is_in_foreground: false,
             is_by_admin: false,
             warnings: Vec::new(),
             objects: BTreeMap::new(),
@@ -127,6 +131,14 @@ impl<'a> Write<'a> {
         self.services.insert(name.into(), None);
     }
 
+    /// Returns the spec of a service as this write leaves it.
+    pub(crate) fn service(&self, name: &str) -> Option<&ServiceSpec> {
+        match self.services.get(name) {
+            Some(pending) => pending.as_ref(),
+            None => self.view.service_named(name).map(|service| &service.spec),
+        }
+    }
+
     pub(crate) fn intent(&mut self, intent: Intent) {
         self.intents.push(intent);
     }
@@ -160,7 +172,7 @@ impl<'a> Write<'a> {
         self.follow_up(FollowUp::Delete(name));
     }
 
-    fn follow_up(&mut self, work: FollowUp) {
+    pub(crate) fn follow_up(&mut self, work: FollowUp) {
         if !self.follow_ups.contains(&work) {
             self.follow_ups.push_back(work);
         }

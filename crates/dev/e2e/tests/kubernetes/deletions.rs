@@ -29,3 +29,63 @@ fn a_deletion_chooses_the_grace_period_and_deleting_all_succeeds() {
     cluster.sh("kubectl delete all,configmaps,serviceaccounts --all --timeout 60s").ok();
     assert_eq!(cluster.sh("kubectl get all,configmaps -o name").ok(), "service/kubernetes\nconfigmap/kube-root-ca.crt");
 }
+
+/// The database takes two seconds to close its file.
+const DATABASE: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  volumeClaimTemplates:
+    - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      containers:
+        - name: main
+          image: busybox
+          imagePullPolicy: Never
+          volumeMounts: [{name: data, mountPath: /data}]
+          command: [sh, -c, "trap 'sleep 2; echo closed >>/data/log; exit' TERM; echo open; sleep 1d & wait"]
+"#;
+
+const READER: &str = r#"
+apiVersion: batch/v1
+kind: Job
+metadata: {name: read}
+spec:
+  completionMode: Indexed
+  template:
+    spec:
+      restartPolicy: Never
+      volumes: [{name: data, persistentVolumeClaim: {claimName: data-db-0}}]
+      containers:
+        - name: main
+          image: busybox
+          imagePullPolicy: Never
+          volumeMounts: [{name: data, mountPath: /data}]
+          command: [sh, -c, "echo `hostname` $JOB_COMPLETION_INDEX `cat /data/log`."]
+"#;
+
+#[test]
+fn a_set_takes_its_orphan_back_and_a_foreground_deletion_waits_for_it() {
+    let cluster = Cluster::new(1, 0);
+    cluster.apply(DATABASE);
+    cluster.soon("kubectl logs db-0", "open");
+    let uid = cluster.get("pod db-0", "{.metadata.uid}");
+    let owner = format!("{{apiVersion: v1, kind: Pod, name: db-0, uid: {uid}}}");
+    cluster.apply(&format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: lock, ownerReferences: [{owner}]}}"));
+
+    cluster.sh("kubectl delete statefulset db --cascade=orphan --timeout 60s").ok();
+    cluster.apply(&DATABASE.replace("1Mi", "2Mi"));
+    cluster.await_rollout("statefulset/db");
+    assert_eq!(cluster.get("pod db-0", "{.metadata.uid}{.metadata.deletionTimestamp}"), uid);
+    assert_eq!(cluster.get("secrets", "{.items[*].metadata.name}"), "lock");
+
+    cluster.sh("kubectl delete statefulset db --cascade=foreground --timeout 60s").ok();
+    assert_eq!(cluster.get("pods", "{.items}"), "[]");
+    cluster.apply(READER);
+    cluster.soon("kubectl logs job/read", "read-0 0 closed.");
+    cluster.await_value("secrets", "{.items}", "[]");
+}

@@ -85,6 +85,7 @@ fn adapt_to_setup(task: &Task, name: &str, plan: &mut ContainerPlan) {
     if !task.networks.is_empty() {
         let hostname =
             task.pod_name().filter(|_| identity.hostname.is_empty()).unwrap_or_else(|| identity.hostname.clone());
+        let hostname = task.indexed_name().unwrap_or(hostname);
         format!("{hostname:.MAX_HOSTNAME$}").trim_end_matches(['-', '.']).clone_into(&mut plan.config.hostname);
         if setup.has_full_hostname {
             plan.config.hostname = format!("{}.{}", plan.config.hostname, domain(task));

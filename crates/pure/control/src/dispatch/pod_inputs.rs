@@ -9,6 +9,7 @@ use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::data_set::{DataSet, ROOT_CA_KEY, ROOT_CA_NAME};
 use skep_model::node::Node;
+use skep_model::pod::JOB_INDEX_LABEL;
 use skep_model::pod_setup::{DataRef, PodInput, PodSetup};
 use skep_model::secret::SecretBytes;
 use skep_model::task::Task;
@@ -27,7 +28,9 @@ impl PodInputs {
         for task in set.tasks.values().filter(|task| !task.status.state.is_terminal()) {
             let Some((identity, setup)) = task.identity().zip(task.spec.setup()) else { continue };
             let namespace = identity.namespace.as_str();
-            set.pod_inputs.insert(task.id.clone(), input(view, node, task, setup));
+            let mut input = input(view, node, task, setup);
+            input.annotations.extend(task.job_index().map(|index| (JOB_INDEX_LABEL.to_owned(), index.to_string())));
+            set.pod_inputs.insert(task.id.clone(), input);
             set.data_sets
                 .extend(setup.data().filter_map(|data| Some((data.key(namespace), find(view, namespace, data)?))));
 

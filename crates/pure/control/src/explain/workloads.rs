@@ -2,7 +2,7 @@
 
 use skep_model::explain::{Finding, Topic};
 use skep_model::task::{Task, TaskState};
-use skep_model::workload::{JobOutcome, RolloutPhase, RolloutRules, Workload, WorkloadRules};
+use skep_model::workload::{JobOutcome, Remains, RolloutPhase, RolloutRules, Workload, WorkloadRules};
 
 use super::words::count;
 use super::{ServiceContext, finding};
@@ -14,6 +14,13 @@ fn arguments(workload: &Workload) -> String {
 }
 
 pub(super) fn owner(workload: &Workload) -> String {
+    if let Some(remains) = workload.remains {
+        let left = if remains == Remains::Controllers { "ReplicaSets or Jobs" } else { "pods" };
+        return format!(
+            "It has outlived the Kubernetes object {}: create that again, or delete its {left} with kubectl.",
+            arguments(workload)
+        );
+    }
     format!("A Kubernetes object owns it: see `kubectl describe {}`.", arguments(workload))
 }
 
@@ -22,6 +29,8 @@ impl ServiceContext<'_> {
         let Some(progress) = self.view.workload_progress(&self.service.id) else { return };
         let object = arguments(workload);
         match &workload.rules {
+            _ if workload.remains.is_some() => {}
+
             WorkloadRules::Lasting(rules) => out.extend(self.rollout(rules, progress.phase, &object)),
             WorkloadRules::Job(_) if self.view.is_scheduled(&self.service.spec) => return,
             WorkloadRules::Job(rules) => match progress.jobs.first().and_then(|job| job.outcome) {

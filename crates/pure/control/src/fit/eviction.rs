@@ -1,8 +1,9 @@
-//! Finds the fewest tasks of a lower priority whose CPU and memory make room for a task.
+//! Finds the fewest tasks of a lower priority whose resources make room for a task.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use skep_model::generic::{GenericResource, GenericStock};
 use skep_model::node::NodeState;
 use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
@@ -16,8 +17,11 @@ use super::requirements::Requirements;
 /// Limit of the sets of one size that the search keeps. Beyond it, the result may have a task too many.
 const MAX_ALTERNATIVES: usize = 64;
 
-/// Billionths of a core, and bytes.
-type Amount = [i64; 2];
+/// A pod that asks for more kinds of extended resources evicts only for CPU and memory.
+const MAX_EXTENDED: usize = 2;
+
+/// Billionths of a core, bytes, and the extended resources that the winner asks for.
+type Amount = [i64; 2 + MAX_EXTENDED];
 
 pub(crate) struct Eviction {
     /// Position of the node in [`NodeLoads`].
@@ -41,7 +45,10 @@ impl NodeLoads {
             return None;
         }
         let possible = self.loads().iter().enumerate().filter(|(node, load)| {
-            let emptied = Load { free_nano_cpus: i64::MAX, free_memory_bytes: i64::MAX, ..(*load).clone() };
+            let mut emptied = Load { free_nano_cpus: i64::MAX, free_memory_bytes: i64::MAX, ..(*load).clone() };
+            if !extended(requirements).is_empty() {
+                emptied.generic = Load::empty(&load.node).generic;
+            }
             only_on.is_none_or(|only| *only == load.node.id)
                 && requirements.refusal(&emptied, placement.own[*node]).is_none()
         });
@@ -49,7 +56,10 @@ impl NodeLoads {
             Some(Eviction { node, victims: self.victims(view, service, requirements, load)? })
         });
         let best = evictions.min_by_key(|Eviction { node, victims }| {
-            (victims.len(), victims.iter().map(|task| relations.priority(&task.service_id)).max(), placement.own[*node])
+            let highest = victims.iter().map(|task| relations.priority(&task.service_id)).max();
+            // For a Kubernetes pod, the victims' priority counts before their number.
+            let for_pod = if requirements.pod.is_some() { highest } else { None };
+            (for_pod, victims.len(), highest, placement.own[*node])
         })?;
         // A node that a new leader has not heard from may have room, or tasks that are stopping for this one already.
         if !best.victims.is_empty() && view.nodes().any(|node| node.status.state == NodeState::Unknown) {
@@ -68,11 +78,14 @@ impl NodeLoads {
         load: &Load,
     ) -> Option<Vec<Arc<Task>>> {
         let relations = Relations::of(view);
+        let kinds = extended(requirements);
+        let reserved = |task: &Task| {
+            let own = task.spec.reserved();
+            amount(own.nano_cpus, own.memory_bytes, &GenericStock::of(&task.generic), kinds)
+        };
         let wanted = requirements.reserved;
-        let mut lacking = [
-            wanted.nano_cpus.saturating_sub(load.free_nano_cpus),
-            wanted.memory_bytes.saturating_sub(load.free_memory_bytes),
-        ];
+        let wanted = amount(wanted.nano_cpus, wanted.memory_bytes, &GenericStock::of(kinds), kinds);
+        let mut lacking = less(wanted, amount(load.free_nano_cpus, load.free_memory_bytes, &load.generic, kinds));
         let mut lower = Vec::new();
         let is_present = |task: &&Arc<Task>| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
         for task in view.tasks_of_node(&load.node.id).filter(is_present) {
@@ -86,7 +99,12 @@ impl NodeLoads {
             }
         }
         lower.sort_by_key(|task| (relations.priority(&task.service_id), Reverse(task.meta.created_at)));
-        let chosen = fewest(&Vec::from_iter(lower.iter().map(|task| reserved(task))), lacking)?;
+        let amounts = Vec::from_iter(lower.iter().map(|task| reserved(task)));
+        let priority_at = |position: usize| lower.get(position).map(|task| relations.priority(&task.service_id));
+        // A Kubernetes pod takes from a higher priority only if all lower ones do not make enough room.
+        let ends_priority = |count: &usize| requirements.pod.is_some() && priority_at(count - 1) != priority_at(*count);
+        let mut counts = (1..lower.len()).filter(ends_priority).chain([lower.len()]);
+        let chosen = counts.find_map(|count| fewest(&amounts[..count], lacking))?;
         Some(chosen.into_iter().map(|position| lower[position].clone()).collect())
     }
 }
@@ -96,23 +114,28 @@ fn can_start_elsewhere(task: &Task) -> bool {
     task.slot.is_some() && task.job_iteration.is_none() && written_by(&task.spec).next().is_none()
 }
 
-fn reserved(task: &Task) -> Amount {
-    let reserved = task.spec.reserved();
-    [reserved.nano_cpus, reserved.memory_bytes]
+/// The generic resources for which a task may evict. Docker's tasks have none.
+fn extended(requirements: &Requirements) -> &[GenericResource] {
+    if requirements.pod.is_some() && requirements.generic.len() <= MAX_EXTENDED { &requirements.generic } else { &[] }
 }
 
-fn less(lacking: Amount, freed: Amount) -> Amount {
-    [0, 1].map(|part| lacking[part].saturating_sub(freed[part]).max(0))
+fn amount(nano_cpus: i64, memory_bytes: i64, stock: &GenericStock, kinds: &[GenericResource]) -> Amount {
+    let of_kind = |position: usize| kinds.get(position).map_or(0, |resource| stock.free(resource.kind()));
+    [nano_cpus, memory_bytes, of_kind(0), of_kind(1)]
+}
+
+fn less<const N: usize>(lacking: [i64; N], freed: [i64; N]) -> [i64; N] {
+    std::array::from_fn(|part| lacking[part].saturating_sub(freed[part]).max(0))
 }
 
 /// Returns the positions of the fewest amounts that cover `lacking`. Among equally few, earlier ones are preferred.
-fn fewest(amounts: &[Amount], lacking: Amount) -> Option<Vec<usize>> {
-    const NOTHING: Amount = [0, 0];
-    let is_as_good = |one: Amount, other: Amount| less(one, other) == NOTHING;
+fn fewest<const N: usize>(amounts: &[[i64; N]], lacking: [i64; N]) -> Option<Vec<usize>> {
+    let nothing = [0; N];
+    let is_as_good = |one: [i64; N], other: [i64; N]| less(one, other) == nothing;
     // For each size, the sets that no other set of that size beats, each with what it leaves lacking.
-    let mut by_size = vec![vec![(less(lacking, NOTHING), Vec::new())]];
-    let is_solved = |sets: &Vec<(Amount, Vec<usize>)>| sets.iter().any(|(left, _)| *left == NOTHING);
-    for (position, amount) in amounts.iter().enumerate().filter(|(_, amount)| **amount != NOTHING) {
+    let mut by_size = vec![vec![(less(lacking, nothing), Vec::new())]];
+    let is_solved = |sets: &Vec<([i64; N], Vec<usize>)>| sets.iter().any(|(left, _)| *left == nothing);
+    for (position, amount) in amounts.iter().enumerate().filter(|(_, amount)| **amount != nothing) {
         if !by_size.iter().any(is_solved) {
             by_size.push(Vec::new());
         }
@@ -129,7 +152,7 @@ fn fewest(amounts: &[Amount], lacking: Amount) -> Option<Vec<usize>> {
             }
         }
     }
-    by_size.into_iter().flatten().find(|(left, _)| *left == NOTHING).map(|(_, chosen)| chosen)
+    by_size.into_iter().flatten().find(|(left, _)| *left == nothing).map(|(_, chosen)| chosen)
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Load {
             is_nearly_full: skep_model::disk::is_nearly_full(node),
             free_nano_cpus: description.nano_cpus,
             free_memory_bytes: description.memory_bytes,
-            generic: GenericStock::of(&description.generic),
+            generic: GenericStock::of(&[description.generic.as_slice(), node.extended_resources()].concat()),
             node: node.clone(),
             host_ports: BTreeSet::new(),
             total: 0,
@@ -65,7 +65,8 @@ impl Load {
     pub(crate) fn reserve(&mut self, requirements: &Requirements) -> Vec<GenericResource> {
         self.free_nano_cpus -= requirements.reserved.nano_cpus;
         self.free_memory_bytes -= requirements.reserved.memory_bytes;
-        let given = self.generic.choose(&requirements.generic).unwrap_or_default();
+        // A task that waits for evictions takes more than is free, so that no other task gets it.
+        let given = self.generic.choose(&requirements.generic).unwrap_or_else(|| requirements.generic.clone());
         self.generic.take(&given);
         self.host_ports.extend(requirements.host_ports.iter().copied());
         self.tenants.extend(requirements.relation.iter().map(|relation| relation.service.clone()));

@@ -159,7 +159,9 @@ fn backend(service_name: &str, spec: &ClusterService, pod: &Pod) -> Option<Servi
     let hostname = match identity.naming {
         _ if identity.subdomain != service_name => String::new(),
         PodNaming::Ordinal { .. } => task.pod_name()?,
-        PodNaming::Fixed(_) | PodNaming::Random { .. } => identity.hostname.clone(),
+        PodNaming::Fixed(_) | PodNaming::Random { .. } => {
+            task.indexed_name().unwrap_or_else(|| identity.hostname.clone())
+        }
     };
     let number = |port: &ClusterPort| Some((port.name.clone(), port.target.number_in(pod.ports(), port.protocol)?));
     Some(ServiceBackend {

@@ -4,6 +4,7 @@
 //! logarithmic time in the number of nodes.
 
 mod enforce;
+mod evict;
 mod explain;
 mod full_disk;
 mod groups;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::automation::Feature;
-use skep_model::task::{Task, TaskState};
+use skep_model::task::Task;
 use skep_model::{ServiceId, Timestamp};
 use skep_store::{Change, View};
 
-use super::{Outcome, Placer};
+use super::{Outcome, Placer, evict};
 use crate::fit::{Relations, Requirements, ServicePlacement};
 use crate::volumes::{self, Place};
 
@@ -65,7 +65,7 @@ pub(super) fn changes(view: &View, evictions: &[Evicted], now: Timestamp) -> Vec
     let mut changes = Vec::new();
     let mut notes: BTreeMap<&ServiceId, Vec<&str>> = BTreeMap::new();
     for Evicted { victim, winner, sentence } in evictions {
-        changes.push(Change::SetTaskDesired { task_id: victim.id.clone(), desired_state: TaskState::Shutdown });
+        changes.extend(evict::changes(view, victim));
         for service in [winner, &victim.service_id] {
             notes.entry(service).or_default().push(sentence);
         }

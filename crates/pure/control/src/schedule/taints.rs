@@ -6,8 +6,8 @@ use skep_model::Timestamp;
 use skep_model::node::NodeState;
 use skep_model::scheduling::{Taint, TaintEffect};
 use skep_model::task::{Task, TaskState};
-use skep_store::Change;
 
+use super::evict;
 use crate::plan::Plan;
 use crate::volumes::stays_for_its_move;
 
@@ -22,7 +22,7 @@ pub(super) fn enforce(plan: &mut Plan) {
             if due > plan.now() {
                 plan.wake(due);
             } else if !stays_for_its_move(&view, task) {
-                plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown });
+                evict::changes(plan.view(), task).into_iter().for_each(|change| plan.push(change));
             }
         }
     }

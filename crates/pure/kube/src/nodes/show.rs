@@ -12,6 +12,7 @@ use skep_store::View;
 use crate::json::Json;
 use crate::kind::Column;
 use crate::meta;
+use crate::placement::extended;
 
 /// A node has no limit of pods, but clients divide by it.
 const SHOWN_PODS: &str = "1k";
@@ -69,7 +70,8 @@ fn status(node: &Node) -> Value {
     let host = &node.description;
     let millis = host.nano_cpus / 1_000_000;
     let cpu = if millis % 1000 == 0 { (millis / 1000).to_string() } else { format!("{millis}m") };
-    let capacity = json!({"cpu": cpu, "memory": format!("{}Ki", host.memory_bytes >> 10), "pods": SHOWN_PODS});
+    let mut capacity = json!({"cpu": cpu, "memory": format!("{}Ki", host.memory_bytes >> 10), "pods": SHOWN_PODS});
+    extended::add_capacity(node, &mut capacity);
     let mut addresses =
         Vec::from_iter(node.status.address.map(|address| json!({"type": "InternalIP", "address": address})));
     addresses.push(json!({"type": "Hostname", "address": host.hostname}));

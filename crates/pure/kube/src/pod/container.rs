@@ -12,6 +12,7 @@ use skep_model::task::{AppArmor, ContainerSpec, PodMember, Privileges, ResourceR
 use super::probes;
 use super::values::{self, number, requested, seconds};
 use crate::json::Json;
+use crate::placement::extended;
 use crate::write::Write;
 
 const DEFAULT_GRACE_SECONDS: u64 = 30;
@@ -35,7 +36,7 @@ pub(super) fn compile(
     let member = PodMember {
         lifecycle: probes::lifecycle(given).map_err(|(field, why)| invalid(field, why))?,
         container: spec(&write.name.namespace, pod, given),
-        resources: resources(given).map_err(|why| invalid("resources", why))?,
+        resources: resources(write, given).map_err(|why| invalid("resources", why))?,
         ..PodMember::default()
     };
     let disk_limit = quantity::units(&given["resources"]["limits"]["ephemeral-storage"]);
@@ -136,13 +137,18 @@ fn gpus(given: &Value) -> Vec<DeviceRequest> {
     GPUS.into_iter().filter_map(request).collect()
 }
 
-fn resources(given: &Value) -> Result<Option<ResourceRequirements>, String> {
+fn resources(write: &Write<'_>, given: &Value) -> Result<Option<ResourceRequirements>, String> {
     let limits = &given["resources"]["limits"];
-    let is_known = |name: &str| PLAIN_RESOURCES.contains(&name) || GPUS.iter().any(|(gpu, _)| *gpu == name);
+    let is_known = |name: &str| {
+        PLAIN_RESOURCES.contains(&name)
+            || GPUS.iter().any(|(gpu, _)| *gpu == name)
+            || extended::offered(write.view).contains(name)
+    };
     let mut named = [limits, &given["resources"]["requests"]].into_iter().filter_map(Value::as_object).flatten();
     if let Some((name, _)) = named.find(|(name, amount)| !is_known(name) && quantity::units(amount) != Some(0)) {
         return Err(format!(
-            "skep does not have the resource {name}: mount a device by hostPath, in a privileged container"
+            "no node has the resource {name}: add it to a node's status.capacity, or mount a device by hostPath, in \
+             a privileged container"
         ));
     }
     let amounts = |cpu: &Value, memory: &Value, least_bytes: i64| {

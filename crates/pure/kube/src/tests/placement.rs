@@ -5,7 +5,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_access::{Caller, Intent};
 use skep_kubeapi::Status;
-use skep_model::node::NodeSpec;
+use skep_model::generic::GenericResource;
+use skep_model::node::{NodeMarks, NodeSpec};
+use skep_store::Change;
 
 use super::{deployment, plain};
 use crate::json::Json;
@@ -266,4 +268,23 @@ fn posted_events_are_limited_and_expire() {
     cluster.now = cluster.now.plus(Duration::from_hours(1));
     cluster.settle();
     assert_eq!(cluster.list("events", "default").len(), 0);
+}
+
+#[test]
+fn a_pod_takes_an_extended_resource_from_the_lowest_priorities() {
+    let mut cluster = Cluster::new();
+    let resources = vec![GenericResource::Discrete { kind: "example.com/seat".into(), value: 100 }];
+    let spec =
+        NodeSpec { marks: Some(Box::new(NodeMarks { resources, ..NodeMarks::default() })), ..NodeSpec::default() };
+    let node_id = cluster.view().find_node("node2").unwrap().id.clone();
+    cluster.commit(vec![Change::SetNodeSpec { node_id, spec }]);
+    for (value, name, seats) in [(1, "a", 20), (2, "b", 30), (3, "c", 45), (4, "d", 50)] {
+        let version = "scheduling.k8s.io/v1";
+        let class = json!({"apiVersion": version, "kind": "PriorityClass", "metadata": {"name": name}, "value": value});
+        start(&mut cluster, &class);
+        let mut object = deployment("default", name, json!({"resources": {"limits": {"example.com/seat": seats}}}));
+        object["spec"]["template"]["spec"]["priorityClassName"] = name.into();
+        start(&mut cluster, &object);
+    }
+    assert_eq!(["a", "b", "c", "d"].map(|app| places(&cluster, app)), ["-", "-", "2", "2"]);
 }

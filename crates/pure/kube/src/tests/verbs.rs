@@ -59,11 +59,12 @@ fn a_finalizer_holds_an_object_and_its_dependents_go_with_it() {
     cluster.settle();
     assert!(crate::meta::is_terminating(&cluster.get("configmaps", "default", "owner").unwrap()));
     cluster.get("secrets", "default", "dependent").unwrap();
+    // An owner is looked for in the namespace of its dependent.
+    cluster.get("secrets", "kube-system", "dependent").unwrap_err();
 
     cluster.patch("configmaps", "default", "owner", json!({"metadata": {"finalizers": null}})).unwrap();
     cluster.get("configmaps", "default", "owner").unwrap_err();
     cluster.get("secrets", "default", "dependent").unwrap_err();
-    cluster.get("secrets", "kube-system", "dependent").unwrap();
 }
 
 #[test]

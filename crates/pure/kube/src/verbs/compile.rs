@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, catalog, defaults, validate};
-use skep_model::kubernetes::{Document, ObjectName};
+use skep_model::kubernetes::ObjectName;
 
+use super::owners;
+use super::removal::{self, Cascade};
 use crate::fields::Table;
 use crate::json::Json;
 use crate::kind::Kind;
 use crate::write::{FollowUp, Write};
-use crate::{meta, registry};
+use crate::{meta, registry, workloads};
 
 /// Limit of the other objects that one write creates, compiles or deletes.
 const MAX_FOLLOW_UPS: usize = 2000;
@@ -17,9 +19,6 @@ const MAX_OBJECTS: usize = 10_000;
 /// The metadata that a client cannot set.
 const SET_BY_SERVER: [&str; 5] =
     ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
-/// Finalizers of Kubernetes' own controllers, which exported manifests have. [`Kind::is_in_use`] does their work.
-const OWN_FINALIZERS: [&str; 3] =
-    ["kubernetes.io/pvc-protection", "kubernetes.io/pv-protection", "service.kubernetes.io/load-balancer-cleanup"];
 
 pub(super) fn resource_of(plural: &str) -> Result<&'static Resource, Status> {
     catalog::by_plural(plural).ok_or_else(|| Status::internal(format!("the catalog lacks the resource {plural}")))
@@ -50,11 +49,13 @@ pub(super) fn store(
         return Err(write.forbidden(format!("a namespace holds at most {MAX_OBJECTS} objects of a kind: delete some")));
     }
 
-    if meta::is_terminating(&object) && may_go(write, kind, &object) {
-        remove(write, kind, &object)?;
+    if meta::is_terminating(&object) && removal::try_remove(write, kind, &object)? {
         return Ok(object);
     }
-    kind.write(write, &mut object, old.as_ref())?;
+    owners::watch(write, &object, old.as_ref());
+    if !workloads::has_let_go(write, &object) {
+        kind.write(write, &mut object, old.as_ref())?;
+    }
     if let Some(generation) = object["metadata"]["generation"].as_u64()
         && old.is_some_and(|old| old["spec"] != object["spec"])
     {
@@ -83,59 +84,9 @@ fn set_metadata(write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) 
     }
 }
 
-fn keep(write: &mut Write<'_>, kind: &dyn Kind, mut object: Value) {
+pub(super) fn keep(write: &mut Write<'_>, kind: &dyn Kind, mut object: Value) {
     kind.pack(&mut object);
     write.objects.insert(write.name.clone(), Some(object));
-}
-
-pub(super) fn may_go(write: &Write<'_>, kind: &dyn Kind, object: &Value) -> bool {
-    let mut finalizers = object["metadata"]["finalizers"].items().iter();
-    finalizers.all(|name| OWN_FINALIZERS.contains(&name.text())) && !kind.is_in_use(write.view, object)
-}
-
-/// Removes the write's present object, or marks it as terminating.
-pub(super) fn delete(write: &mut Write<'_>, kind: &dyn Kind, mut object: Value) -> Result<(), Status> {
-    remove_computed(&mut object);
-    if may_go(write, kind, &object) {
-        return remove(write, kind, &object);
-    }
-    if !meta::is_terminating(&object) {
-        object["metadata"]["deletionTimestamp"] = meta::time(write.now).into();
-        object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
-        kind.terminate(write, &object)?;
-        keep(write, kind, object);
-    }
-    Ok(())
-}
-
-fn remove(write: &mut Write<'_>, kind: &dyn Kind, object: &Value) -> Result<(), Status> {
-    write.objects.insert(write.name.clone(), None);
-    kind.remove(write, object)?;
-    for name in disown(write, object) {
-        write.delete(name);
-    }
-    Ok(())
-}
-
-/// Takes an object out of the `ownerReferences` of others. Returns those that it leaves without an owner.
-pub(super) fn disown(write: &mut Write<'_>, owner: &Value) -> Vec<ObjectName> {
-    let uid = owner["metadata"]["uid"].text();
-    let view = write.view;
-    let dependents = view.all::<Document>().filter(|stored| stored.spec.owner_uids.iter().any(|owner| owner == uid));
-    let is_in_reach = |name: &ObjectName| owner.namespace().is_empty() || owner.namespace() == name.namespace;
-    let mut ownerless = Vec::new();
-    for name in dependents.filter_map(|stored| ObjectName::parse(stored.name)).filter(is_in_reach) {
-        let Some(mut dependent) = write.document(&name.resource, &name.namespace, &name.name) else { continue };
-        let Some(Value::Array(mut owners)) = dependent["metadata"].remove_member("ownerReferences") else { continue };
-        owners.retain(|owner| owner["uid"] != uid);
-        if owners.is_empty() {
-            ownerless.push(name.clone());
-        } else {
-            dependent["metadata"]["ownerReferences"] = owners.into();
-        }
-        write.objects.insert(name, Some(dependent));
-    }
-    ownerless
 }
 
 /// Makes a stored object the write's present one, and returns it unpacked.
@@ -158,13 +109,20 @@ pub(super) fn follow_up(write: &mut Write<'_>) -> Result<(), Status> {
             Some(FollowUp::Create(object)) => create(write, object)?,
             Some(FollowUp::Recompile(name)) => {
                 let Some((kind, old)) = turn_to(write, name) else { continue };
+                if workloads::has_let_go(write, &old) {
+                    continue;
+                }
                 let mut object = old.clone();
                 kind.write(write, &mut object, Some(&old))?;
                 keep(write, kind, object);
             }
             Some(FollowUp::Delete(name)) => {
                 let Some((kind, object)) = turn_to(write, name) else { continue };
-                delete(write, kind, object)?;
+                removal::delete(write, kind, object, None)?;
+            }
+            Some(FollowUp::DeleteInForeground(name)) => {
+                let Some((kind, object)) = turn_to(write, name) else { continue };
+                removal::delete(write, kind, object, Some(Cascade::Foreground))?;
             }
         }
     }

@@ -1,47 +1,111 @@
 //! Deletions and evictions.
 
 use serde_json::{Value, json};
+use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::{Resource, Status};
 
-use super::request::Outcome;
-use super::{compile, update};
+use super::removal::{self, Cascade};
+use super::request::{Outcome, Request};
+use super::{compile, dependents, update};
 use crate::json::Json;
 use crate::kind::Kind;
 use crate::workloads::pods;
 use crate::write::Write;
-use crate::{budgets, names, namespaces, read, storage};
+use crate::{budgets, meta, names, namespaces, read, storage};
+
+/// The kinds whose deletion Kubernetes always answers with the object.
+const ANSWERED_WITH_OBJECT: [&str; 10] = [
+    "customresourcedefinitions",
+    "namespaces",
+    "persistentvolumeclaims",
+    "persistentvolumes",
+    "pods",
+    "podtemplates",
+    "resourcequotas",
+    "serviceaccounts",
+    "services",
+    "storageclasses",
+];
 
 pub(super) fn delete(
     write: &mut Write<'_>,
     kind: &dyn Kind,
-    resource: &'static Resource,
+    request: &Request,
     options: &Value,
 ) -> Result<Outcome, Status> {
-    let live = read::get(write.view, resource, &write.name.namespace, &write.name.name)?;
+    let resource = request.resource;
+    let mut live = read::get(write.view, resource, &write.name.namespace, &write.name.name)?;
     update::check_preconditions(write, resource, &options["preconditions"], &live)?;
-    if resource.plural == "namespaces" && namespaces::PERMANENT.contains(&live.name()) {
+    let mut details = json!({"name": live.name(), "group": resource.group, "kind": resource.plural});
+    // kubectl waits until the object with the uid of the answer is gone, so this answer has none.
+    if write.view.document(&write.name).is_none() && kind.comes_back(&live) {
+        return Ok(success(200, details));
+    }
+    carry_out(write, kind, &live, options)?;
+
+    let kept = write.document(resource.stored_as(), live.namespace(), live.name());
+    let has_finalizer_in_kubernetes = match cascade(write, options)? {
+        Some(cascade) => cascade != Cascade::Background,
+        None => matches!(resource.stored_as(), "jobs" | "replicationcontrollers"),
+    };
+    let has_object =
+        kept.is_some() || has_finalizer_in_kubernetes || ANSWERED_WITH_OBJECT.contains(&resource.stored_as());
+    // The right to delete an object is not the right to read it.
+    let reading = Action { verb: "get".to_owned(), ..request.action() };
+    if !has_object || authorize(write.view, &request.user, &reading).is_err() {
+        details["uid"] = live["metadata"]["uid"].clone();
+        return Ok(success(200, details));
+    }
+    if !meta::is_terminating(&live) {
+        live["metadata"]["deletionTimestamp"] = meta::time(write.now).into();
+        live["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+    }
+    Ok(Outcome { resource: Some(resource), ..Outcome::new(200, live) })
+}
+
+fn cascade(write: &Write<'_>, options: &Value) -> Result<Option<Cascade>, Status> {
+    match (options["propagationPolicy"].text(), options["orphanDependents"].as_bool()) {
+        ("", None) => Ok(None),
+        ("Orphan", _) | (_, Some(true)) => Ok(Some(Cascade::Orphan)),
+        ("Background" | "", _) => Ok(Some(Cascade::Background)),
+        ("Foreground", _) => Ok(Some(Cascade::Foreground)),
+        _ => Err(write.invalid("propagationPolicy", "must be Foreground, Background or Orphan")),
+    }
+}
+
+fn carry_out(write: &mut Write<'_>, kind: &dyn Kind, live: &Value, options: &Value) -> Result<(), Status> {
+    let name = write.name.clone();
+    if name.resource == "namespaces" && namespaces::PERMANENT.contains(&live.name()) {
         return Err(write.forbidden("this namespace may not be deleted"));
     }
-    if resource.plural == "pods" || resource.plural == "nodes" {
+    if name.resource == "pods" || name.resource == "nodes" {
         write.grace_seconds = options["gracePeriodSeconds"].as_u64();
     }
-    if options["propagationPolicy"] == "Orphan" || options["orphanDependents"].is_true() {
-        if live["spec"]["template"].is_object() || live["spec"]["jobTemplate"].is_object() {
-            return Err(write.forbidden("pods cannot outlive their workload in skep: leave out --cascade=orphan"));
-        }
-        compile::disown(write, &live);
-    }
-    // The right to delete an object is not the right to read it.
-    let mut details =
-        json!({"name": live.name(), "group": resource.group, "kind": resource.plural, "uid": live["metadata"]["uid"]});
-    let name = write.name.clone();
+    let cascade = cascade(write, options)?;
     match compile::turn_to(write, name) {
-        Some((_, stored)) => compile::delete(write, kind, stored)?,
-        // kubectl waits until the object with the uid of this answer is gone.
-        None if kind.comes_back(&live) => _ = details.remove_member("uid"),
-        None => kind.remove_derived(write, &live)?,
+        Some((_, stored)) => removal::delete(write, kind, stored, cascade)?,
+        None => delete_derived(write, kind, live, cascade.unwrap_or(Cascade::Background))?,
     }
-    Ok(success(200, details))
+    // The dependents keep their own grace periods.
+    write.grace_seconds = None;
+    Ok(())
+}
+
+/// The sweep collects the dependents that are left when the object has gone.
+fn delete_derived(write: &mut Write<'_>, kind: &dyn Kind, live: &Value, cascade: Cascade) -> Result<(), Status> {
+    write.is_in_foreground = cascade == Cascade::Foreground;
+    kind.remove_derived(write, live)?;
+    if cascade == Cascade::Background {
+        return Ok(());
+    }
+    let is_done = dependents::detach(write, live, cascade);
+    if cascade == Cascade::Orphan && live["spec"]["template"].is_object() {
+        return Err(write.forbidden("it is computed, and cannot orphan its pods: take their labels off first"));
+    }
+    if cascade == Cascade::Orphan && !is_done {
+        return Err(write.forbidden("it has too many dependents to orphan: take it out of their ownerReferences first"));
+    }
+    Ok(())
 }
 
 fn success(code: u16, details: Value) -> Outcome {
@@ -69,5 +133,6 @@ pub(super) fn evict(
             return Ok(success(201, json!({})));
         }
     }
-    Ok(Outcome { code: 201, ..delete(write, kind, resource, options)? })
+    carry_out(write, kind, &live, options)?;
+    Ok(success(201, json!({})))
 }

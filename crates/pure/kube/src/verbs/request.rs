@@ -9,7 +9,7 @@ use skep_model::Timestamp;
 use skep_store::View;
 
 use crate::json::Json;
-use crate::{read, scale};
+use crate::{meta, read, scale};
 
 #[derive(Clone)]
 pub struct Request {
@@ -87,6 +87,10 @@ impl Outcome {
         let object = &self.object;
         match self.resource.and_then(|resource| read::get(view, resource, object.namespace(), object.name()).ok()) {
             Some(workload) if object["kind"] == "Scale" => scale::scale_of(&workload),
+            // A deleted pod of a StatefulSet may have a successor already.
+            Some(other) if meta::is_terminating(object) && other["metadata"]["uid"] != object["metadata"]["uid"] => {
+                object.clone()
+            }
             Some(stored) => stored,
             None => object.clone(),
         }

@@ -1,5 +1,5 @@
-//! The leader's chores: empties terminating namespaces, removes objects that have waited or expired, and makes the
-//! claims of a StatefulSet that was scaled from elsewhere.
+//! The leader's chores: empties terminating namespaces, removes objects that have waited, expired or lost their owners,
+//! and makes the claims of a StatefulSet that was scaled from elsewhere.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use skep_model::access::Role;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_store::View;
 
-use super::compile;
-use crate::write::{FollowUp, Write};
+use super::{compile, owners};
+use crate::write::Write;
 use crate::{events, namespaces, storage, workloads};
 
 /// The kinds that guard pods. They stay in a terminating namespace until its last pod has ended.
@@ -41,11 +41,17 @@ pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Opt
     }
     due.extend(expiries(view).filter(|(at, _)| *at <= now).map(|(_, name)| name));
     due.retain(|name| !refused.contains(name));
-    let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, FollowUp::Delete));
+    let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, delete));
+    let abandoned = owners::abandoned(view).filter(|name| !refused.contains(name));
+    let spent = workloads::spent_remains(view, &closing).filter(|name| !refused.contains(name));
+    let deletions = spent
+        .filter_map(|name| as_leader(view, now, "delete", name, workloads::remove_remains))
+        .chain(deletions)
+        .chain(abandoned.filter_map(|name| as_leader(view, now, "delete", name, owners::collect)));
     let sets = storage::sets_without_claims(view)
         .into_iter()
         .filter(|name| !closing.contains(&name.namespace) && !refused.contains(name));
-    deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, FollowUp::Recompile))).next()
+    deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, recompile))).next()
 }
 
 /// The time at which [`sweep`] has work without a change of the View.
@@ -55,7 +61,16 @@ pub fn next_sweep(view: &View) -> Option<Timestamp> {
 }
 
 fn expiries(view: &View) -> impl Iterator<Item = (Timestamp, ObjectName)> {
-    workloads::expiries(view).into_iter().chain(events::expiries(view))
+    let evicted = workloads::pods::evicted(view).map(|name| (Timestamp::ZERO, name));
+    workloads::expiries(view).into_iter().chain(evicted).chain(events::expiries(view))
+}
+
+fn delete(write: &mut Write<'_>) {
+    write.delete(write.name.clone());
+}
+
+fn recompile(write: &mut Write<'_>) {
+    write.recompile(write.name.clone());
 }
 
 fn as_leader(
@@ -63,10 +78,10 @@ fn as_leader(
     now: Timestamp,
     verb: &str,
     name: ObjectName,
-    work: fn(ObjectName) -> FollowUp,
+    work: fn(&mut Write<'_>),
 ) -> Option<(ObjectName, Intent)> {
     let mut write = Write::new(view, now, now.0.unsigned_abs().into(), name.clone());
-    write.follow_ups.push_back(work(name.clone()));
+    work(&mut write);
     compile::follow_up(&mut write).ok()?;
     let object = name.clone();
     let ObjectName { resource, namespace, name } = name;

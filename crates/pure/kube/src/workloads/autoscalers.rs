@@ -114,7 +114,7 @@ fn target_of(autoscaler: &Value) -> Option<ObjectName> {
         .then(|| ObjectName::new(&format!("{}s", kind.to_lowercase()), autoscaler.namespace(), target["name"].text()))
 }
 
-fn of_target(write: &Write<'_>, target: &ObjectName) -> Option<Value> {
+pub(super) fn of_target(write: &Write<'_>, target: &ObjectName) -> Option<Value> {
     write
         .documents(PLURAL, Some(&target.namespace))
         .into_iter()

@@ -12,7 +12,7 @@ use skep_store::View;
 use super::cells::column;
 use super::pod_counts::PodCounts;
 use super::service::Shape;
-use super::{cells, docker, jobs, pod_counts, runs, service};
+use super::{cells, docker, job_policies, jobs, pod_counts, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only};
 use crate::json::Json;
@@ -62,7 +62,7 @@ impl Kind for CronJobs {
         let job = &spec["jobTemplate"]["spec"];
         let kept = |key: &str| spec[key].as_u64().unwrap_or(1).min(MAX_HISTORY);
         let shape = Shape {
-            template: service::canonical(&job["template"]),
+            template: service::canonical(&job_policies::template(job)),
             path: "spec.jobTemplate.spec.template",
             naming: PodNaming::Random { prefix: object.name().to_owned() },
             mode: jobs::mode(write, job, "spec.jobTemplate.spec")?,
@@ -75,6 +75,7 @@ impl Kind for CronJobs {
         };
         let mut compiled = service::compile(write, object, shape)?;
         compiled.labels.extend(schedule_labels(write, spec)?);
+        job_policies::add_failure_rules(job, &mut compiled);
         write.put_service(compiled);
         Ok(())
     }

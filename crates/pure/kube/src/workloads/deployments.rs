@@ -10,7 +10,7 @@ use skep_store::View;
 use super::cells::{column, number};
 use super::pod_counts::{PodCounts, add_counts, condition};
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{autoscalers, cells, docker, history, pod_counts, service};
+use super::{autoscalers, cells, docker, history, pod_counts, release, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like};
 use crate::json::Json;
@@ -45,7 +45,8 @@ impl Kind for Deployments {
     fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
         let kept = history::record(write, object);
         object["metadata"]["annotations"][history::REVISION] = kept.revision.to_string().into();
-        let replica_set = history::revision("replicasets", object, &kept, 0);
+        let replica_set =
+            history::revision("replicasets", release::first_uid(write.view, &write.name), object, &kept, 0);
         let mut template = service::owned_template(&history::template(&kept), &replica_set);
         template["metadata"]["labels"][history::TEMPLATE_HASH] = kept.hash.into();
 

@@ -5,18 +5,19 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
+use skep_model::resource::Resource;
 use skep_model::task::TaskSpec;
 use skep_model::workload::{KeptTemplate, TemplateHistory};
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::service;
+use super::{release, remains, service};
 use crate::fields::Fields;
 use crate::fields::Use::Refused;
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
 use crate::write::Write;
-use crate::{documents, meta, names};
+use crate::{meta, names};
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -77,12 +78,12 @@ pub(super) fn template(kept: &KeptTemplate) -> Value {
     serde_json::from_str(&kept.json).unwrap_or(Value::Null)
 }
 
-/// Begins the object that a revision shows as.
-pub(super) fn revision(plural: &str, owner: &Value, kept: &KeptTemplate, index: u64) -> Value {
+/// Begins the object that a revision shows as. It keeps its uid when another workload takes it over.
+pub(super) fn revision(plural: &str, first_uid: Option<&str>, owner: &Value, kept: &KeptTemplate, index: u64) -> Value {
     let name = format!("{}-{}", owner.name(), kept.hash);
-    let seed = format!("{}/{}", owner["metadata"]["uid"].text(), kept.hash);
+    let seed = format!("{}/{}", first_uid.unwrap_or(owner["metadata"]["uid"].text()), kept.hash);
     let mut object = meta::derived(plural, owner.namespace(), &name, &seed, kept.created_at, index);
-    object["metadata"]["ownerReferences"] = json!([meta::owner_reference(owner)]);
+    remains::set_owner(&mut object, owner);
     object["metadata"]["annotations"] = json!(kept.annotations);
     object
 }
@@ -95,19 +96,43 @@ pub(super) fn list(
     show: &dyn Fn(&Value, &KeptTemplate, u64) -> Option<Value>,
 ) -> Vec<Value> {
     let mut objects = Vec::new();
-    for document in view.documents(owners, scope.namespace) {
-        let is_asked_for = |owner: &ObjectName| scope.name.is_none_or(|name| name.starts_with(&owner.name));
-        let Some(name) = ObjectName::parse(document.name).filter(is_asked_for) else { continue };
-        let Some((history, owner)) = view.get::<TemplateHistory>(document.name).zip(documents::parse(document.spec))
-        else {
+    for service in remains::services(view, owners, scope.namespace) {
+        let name = names::workload_of(service);
+        if scope.name.is_some_and(|asked| !asked.starts_with(&name.name)) {
             continue;
-        };
+        }
+        let Some(history) = view.get::<TemplateHistory>(&name.to_string()) else { continue };
+        let Some(owner) = remains::object_of(view, service) else { continue };
         let in_use = hashes_in_use(view, &name);
         let by_age = (0..).zip(history.spec.templates.iter().rev());
         let shown = by_age.filter(|(age, kept)| *age <= limit(&owner) || in_use.contains(kept.hash.as_str()));
         objects.extend(shown.filter_map(|(_, kept)| show(&owner, kept, history.meta.version)));
     }
     objects
+}
+
+/// Deletes the write's present object, which is a revision of a Deployment.
+pub(super) fn delete_replica_set(write: &mut Write<'_>) -> Result<(), Status> {
+    let (view, name) = (write.view, write.name.clone());
+    let (deployment, hash) = name.name.rsplit_once('-').unwrap_or_default();
+    let owner = ObjectName::new("deployments", &name.namespace, deployment);
+    let found = names::service_of(view, &owner).zip(view.get::<TemplateHistory>(&owner.to_string()));
+    let (service, history) = found.ok_or_else(|| Status::internal("the ReplicaSet has no Deployment"))?;
+    let present = hash_of(&service.spec.task);
+    if hash != present && !hashes_in_use(view, &owner).contains(hash) {
+        let mut rest = history.spec.clone();
+        rest.templates.retain(|kept| kept.hash != hash);
+        write.change(view.put(Resource::new(history.name, rest).owned_by(history.owner.cloned())));
+    } else if service.remains().is_none() {
+        return Err(write.forbidden(format!("the Deployment {deployment} uses it: change or delete that")));
+    } else if hash != present {
+        return Err(write.forbidden(format!("it goes together with {deployment}-{present}: delete that")));
+    } else if write.is_in_foreground {
+        return Err(write.forbidden("it is computed, and cannot wait for its pods: leave out --cascade=foreground"));
+    } else {
+        service::stop_members(write, service);
+    }
+    Ok(())
 }
 
 pub(crate) struct ControllerRevisions;
@@ -135,8 +160,9 @@ impl Kind for ControllerRevisions {
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
-        let show = |owner: &Value, kept: &KeptTemplate, index| {
-            let mut object = revision(self.resource(), owner, kept, index);
+        let show = |plural: &str, owner: &Value, kept: &KeptTemplate, index| {
+            let first_uid = release::first_uid(view, &ObjectName::new(plural, owner.namespace(), owner.name()));
+            let mut object = revision(self.resource(), first_uid, owner, kept, index);
             let mut template = template(kept);
             object["metadata"]["labels"] = template["metadata"]["labels"].clone();
             object["metadata"]["labels"][REVISION_HASH] = kept.hash.as_str().into();
@@ -146,7 +172,10 @@ impl Kind for ControllerRevisions {
             object["revision"] = kept.revision.into();
             Some(object)
         };
-        ["statefulsets", "daemonsets"].into_iter().flat_map(|owners| list(view, owners, scope, &show)).collect()
+        ["statefulsets", "daemonsets"]
+            .into_iter()
+            .flat_map(|owners| list(view, owners, scope, &|owner, kept, index| show(owners, owner, kept, index)))
+            .collect()
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod::JOB_NAME_LABELS;
+use skep_model::pod::{JOB_NAME_LABELS, JOB_UID_LABELS};
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::Mode;
 use skep_model::task::TaskState;
@@ -14,7 +14,7 @@ use skep_store::View;
 use super::cells::{column, number};
 use super::pod_counts::PodCounts;
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{cells, docker, pod_counts, runs, service};
+use super::{cells, docker, job_policies, pod_counts, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only, Refused};
 use crate::json::Json;
@@ -25,15 +25,17 @@ use crate::write::Write;
 pub(crate) struct Jobs;
 
 const DEFAULT_BACKOFF_LIMIT: u64 = 6;
-const UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
+const BY_EXIT_CODE: &str = "match the exit code with onExitCodes";
 
 pub(super) const FIELDS: Fields = &[
     ("spec.completions spec.parallelism spec.backoffLimit spec.activeDeadlineSeconds spec.suspend", Done),
     ("spec.ttlSecondsAfterFinished spec.selector spec.manualSelector", Done),
     ("spec.podReplacementPolicy", NoEffect("a pod is always replaced only after its end")),
-    ("spec.completionMode", Only(&["NonIndexed"], "make one Job for each index")),
+    ("spec.completionMode spec.podFailurePolicy", Done),
     ("spec.backoffLimitPerIndex spec.maxFailedIndexes spec.successPolicy", Refused("make one Job for each index")),
-    ("spec.podFailurePolicy", Refused("use backoffLimit")),
+    ("spec.podFailurePolicy.rules.action", Only(&["Count", "FailJob", "Ignore"], "make one Job for each index")),
+    ("spec.podFailurePolicy.rules.onPodConditions.type", Only(&["DisruptionTarget"], BY_EXIT_CODE)),
+    ("spec.podFailurePolicy.rules.onPodConditions.status", Only(&["True"], BY_EXIT_CODE)),
     ("spec.managedBy", Only(&["kubernetes.io/job-controller"], "skep runs all Jobs itself")),
     ("spec.template", Like(TEMPLATE_FIELDS)),
 ];
@@ -69,13 +71,14 @@ impl Kind for Jobs {
             add_selector(object);
         }
         let shape = Shape {
-            template: service::owned_template(&object["spec"]["template"], object),
+            template: service::owned_template(&job_policies::template(&object["spec"]), object),
             path: "spec.template",
             naming: PodNaming::Random { prefix: object.name().to_owned() },
             mode: mode(write, &object["spec"], "spec")?,
             rules: WorkloadRules::Job(rules(&object["spec"])),
         };
-        let compiled = service::compile(write, object, shape)?;
+        let mut compiled = service::compile(write, object, shape)?;
+        job_policies::add_failure_rules(&object["spec"], &mut compiled);
         write.put_service(compiled);
         Ok(())
     }
@@ -111,10 +114,10 @@ impl Kind for Jobs {
 fn add_selector(job: &mut Value) {
     let metadata = job["metadata"].clone();
     let labels = &mut job["spec"]["template"]["metadata"]["labels"];
-    for (keys, value) in [(UID_LABELS, &metadata["uid"]), (JOB_NAME_LABELS, &metadata["name"])] {
+    for (keys, value) in [(JOB_UID_LABELS, &metadata["uid"]), (JOB_NAME_LABELS, &metadata["name"])] {
         keys.into_iter().for_each(|key| labels[key] = value.clone());
     }
-    job["spec"]["selector"] = json!({"matchLabels": {UID_LABELS[0]: metadata["uid"]}});
+    job["spec"]["selector"] = json!({"matchLabels": {JOB_UID_LABELS[0]: metadata["uid"]}});
 }
 
 pub(super) fn mode(write: &Write<'_>, spec: &Value, path: &str) -> Result<Mode, Status> {
@@ -131,6 +134,7 @@ pub(super) fn rules(spec: &Value) -> JobRules {
         deadline: service::seconds(&spec["activeDeadlineSeconds"]),
         is_suspended: spec["suspend"].is_true(),
         is_work_queue: spec["completions"].is_null(),
+        is_indexed: spec["completionMode"] == "Indexed",
         time_to_live: service::seconds(&spec["ttlSecondsAfterFinished"]),
         ..JobRules::default()
     }

@@ -2,6 +2,7 @@
 //! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`pod_counts`]). Docker's services show
 //! as workloads, too ([`docker`]).
 
+mod adoption;
 pub(crate) mod autoscalers;
 mod cells;
 pub(crate) mod cron_jobs;
@@ -9,10 +10,13 @@ pub(crate) mod daemon_sets;
 pub(crate) mod deployments;
 mod docker;
 pub(crate) mod history;
+mod job_policies;
 pub(crate) mod jobs;
 mod own_pods;
 mod pod_counts;
 pub(crate) mod pods;
+mod release;
+mod remains;
 pub(crate) mod replica_sets;
 mod runs;
 mod service;
@@ -21,3 +25,5 @@ pub(crate) mod stateful_sets;
 mod tests;
 
 pub(crate) use self::jobs::expiries;
+pub(crate) use self::remains::{has_let_go, has_stopping_pods, orphan, remove_remains, spent_remains};
+pub(crate) use self::service::remove as stop_pods;

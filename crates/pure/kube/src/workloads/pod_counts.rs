@@ -1,6 +1,7 @@
 //! Counts the pods of a service, for the status of its workload.
 
 use serde_json::{Value, json};
+use skep_control::census::is_released;
 use skep_model::Timestamp;
 use skep_model::automation::AutomationRecord;
 use skep_model::service::Service;
@@ -8,7 +9,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::workload::{WorkloadProgress, WorkloadRules};
 use skep_store::View;
 
-use super::service;
+use super::{adoption, service};
 use crate::meta;
 
 /// Computes the status of an object.
@@ -25,7 +26,8 @@ pub(super) struct PodCounts<'a> {
 
 impl<'a> PodCounts<'a> {
     pub(super) fn of(view: &'a View, service: &'a Service) -> Self {
-        let tasks = view.tasks_of_service(&service.id).map(|task| &**task);
+        let tasks = adoption::services(view, service).flat_map(|service| view.tasks_of_service(&service.id));
+        let tasks = tasks.map(|task| &**task).filter(|task| !is_released(view, task));
         let pods = tasks.filter(|task| task.is_live() && task.desired_state > TaskState::Ready).collect();
         Self { view, service, progress: view.workload_progress(&service.id), pods }
     }
@@ -38,7 +40,8 @@ impl<'a> PodCounts<'a> {
         let rules = self.service.spec.workload.as_ref().map(|workload| workload.rules);
         let must_last = matches!(rules, Some(WorkloadRules::Lasting(rules)) if !rules.min_ready.is_zero());
         let has_lasted = || task.ready_since() <= self.progress.map(|progress| progress.available_if_ready_by);
-        self.view.is_up(task) && (!must_last || has_lasted())
+        let is_adopted = task.service_id != self.service.id;
+        self.view.is_up(task) && (!must_last || is_adopted || has_lasted())
     }
 
     pub(super) fn updated(&self) -> usize {
@@ -73,7 +76,8 @@ impl<'a> PodCounts<'a> {
         let (view, id) = (self.view, &self.service.id);
         let progress = view.get::<WorkloadProgress>(id.as_str()).map(|stored| stored.meta.version);
         let automation = view.get::<AutomationRecord>(id.as_str()).map(|stored| stored.meta.version);
-        let tasks = view.tasks_of_service(id).map(|task| index_of(view, task));
+        let tasks = adoption::services(view, self.service).flat_map(|service| view.tasks_of_service(&service.id));
+        let tasks = tasks.map(|task| index_of(view, task));
         tasks.chain(progress).chain(automation).fold(self.service.meta.version, u64::max)
     }
 }

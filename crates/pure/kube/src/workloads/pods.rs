@@ -8,14 +8,15 @@ use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
 use skep_model::node::NodeState;
+use skep_model::pod::JOB_INDEX_LABEL;
 use skep_model::pod_identity::PodNaming;
 use skep_model::resource::{Owner, Resource};
 use skep_model::task::{Task, TaskState};
-use skep_model::workload::PodEdit;
+use skep_model::workload::{PodEdit, WorkloadProgress};
 use skep_store::{Change, View};
 
 use super::pod_counts::PodCounts;
-use super::{docker, own_pods, pod_counts, runs, service};
+use super::{adoption, docker, own_pods, pod_counts, release, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::Like;
 use crate::json::Json;
@@ -41,23 +42,24 @@ impl Kind for Pods {
         FIELDS
     }
 
-    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        if let Some(old) = old {
+            adoption::tell_controller(write, old);
+        }
         let compiled = own_pods::compile(write, object)?;
         write.put_service(compiled);
         Ok(())
     }
 
     fn remove(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
-        if let Some(task) = names::find_task(write.view, object.namespace(), object.name()) {
-            stop(write, task);
-        }
+        stop_deleted(write, object);
         service::remove(write);
         Ok(())
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
         object["status"] = json!({"phase": "Pending"});
-        let Some(service) = service::of(view, "pods", object) else { return 0 };
+        let Some(service) = service::of(view, "pods", object) else { return add_last_status(view, object) };
         if let Some(task) = view.tasks_of_service(&service.id).find(|task| names::is_shown(view, task)) {
             add_node_and_status(view, task, object);
         }
@@ -93,6 +95,10 @@ impl Kind for Pods {
             let mut rest = pod.clone();
             rest["metadata"].remove_member("labels");
             rest["metadata"].remove_member("annotations");
+            // The workload would adopt a pod without an owner again at once.
+            if meta::owners(object).is_empty() {
+                rest["metadata"].remove_member("ownerReferences");
+            }
             rest
         });
         if rest != old_rest {
@@ -107,12 +113,9 @@ impl Kind for Pods {
         let edit = PodEdit {
             labels: metadata["labels"].text_map(),
             annotations: metadata["annotations"].text_map(),
-            is_released: false,
             deadline: None,
+            is_released: release::judge(write, task, &metadata["labels"].text_map()),
         };
-        if task.first_pod_labels().iter().any(|(key, value)| edit.labels.get(key) != Some(value)) {
-            write.warn("the pod stays in its workload whatever its labels are, so no other pod takes its place");
-        }
         let owner = Owner::Service(task.service_id.clone());
         write.change(view.put(Resource::new(task.id.as_str(), edit).owned_by(Some(owner))));
         Ok(())
@@ -133,6 +136,38 @@ impl Kind for Pods {
     fn columns(&self) -> &'static [Column] {
         pod::COLUMNS
     }
+}
+
+/// Stops a deleted pod that a user made, even if a finalizer keeps its document. One that has ended keeps its service
+/// for that long, so that its status and its logs can be read.
+pub(crate) fn stop_deleted(write: &mut Write<'_>, pod: &Value) {
+    adoption::tell_controller(write, pod);
+    let task = names::find_task(write.view, pod.namespace(), pod.name());
+    if let Some(task) = task {
+        stop(write, task);
+    }
+    if task.is_none_or(|task| task.may_be_running()) {
+        service::remove(write);
+    }
+}
+
+/// Adds the status of a user's pod that has no service. Returns its log index.
+fn add_last_status(view: &View, pod: &mut Value) -> u64 {
+    if !meta::is_terminating(pod) {
+        return 0;
+    }
+    let Some(task) = names::find_task(view, pod.namespace(), pod.name()) else {
+        pod["status"]["phase"] = "Failed".into();
+        return 0;
+    };
+    add_node_and_status(view, task, pod);
+    pod_counts::index_of(view, task)
+}
+
+/// The users' pods that a taint or a priority has stopped.
+pub(crate) fn evicted(view: &View) -> impl Iterator<Item = ObjectName> {
+    let marked = view.all::<WorkloadProgress>().filter(|progress| progress.spec.is_evicted);
+    marked.filter_map(|progress| Some(names::workload_of(view.find_service(progress.name).ok()?)))
 }
 
 /// Gives a pod the grace period that its deletion asks for. As in Kubernetes, even 0 leaves it a moment.
@@ -190,6 +225,11 @@ fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Val
         }
         _ => {}
     }
+    if let Some(job_index) = task.job_index() {
+        for key in ["labels", "annotations"] {
+            metadata[key][JOB_INDEX_LABEL] = job_index.to_string().into();
+        }
+    }
     if let Some(edit) = edit {
         metadata["labels"] = json!(edit.spec.labels);
         metadata["annotations"] = json!(edit.spec.annotations);
@@ -199,7 +239,12 @@ fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Val
         metadata["deletionTimestamp"] = meta::time(task.meta.updated_at.plus(grace)).into();
         metadata["deletionGracePeriodSeconds"] = grace.as_secs().into();
     }
+    let index = release::show_controller(view, task, &mut object).max(index);
+    object["metadata"]["resourceVersion"] = meta::version(index).into();
     object["spec"] = template["spec"].clone();
+    if let Some(hostname) = task.indexed_name() {
+        object["spec"]["hostname"] = hostname.into();
+    }
     if task.ordinal().is_some() {
         object["spec"]["hostname"] = name.into();
         add_claims(&mut object["spec"], name);

@@ -3,13 +3,14 @@
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::pod_identity::PodNaming;
+use skep_model::service::Mode;
 use skep_model::workload::{KeptTemplate, RolloutRules, WorkloadRules};
 use skep_store::View;
 
 use super::cells::{column, number};
 use super::pod_counts::{PodCounts, add_counts};
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{autoscalers, cells, history, pod_counts, service};
+use super::{adoption, autoscalers, cells, history, pod_counts, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like};
 use crate::json::Json;
@@ -39,7 +40,7 @@ impl Kind for ReplicaSets {
         FIELDS
     }
 
-    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         let min_ready = service::seconds(&object["spec"]["minReadySeconds"]).unwrap_or_default();
         let shape = Shape {
             template: service::owned_template(&object["spec"]["template"], object),
@@ -49,6 +50,7 @@ impl Kind for ReplicaSets {
             rules: WorkloadRules::Lasting(RolloutRules { min_ready, ..RolloutRules::default() }),
         };
         let mut compiled = service::compile(write, object, shape)?;
+        adoption::apply(write, object, old.is_none(), &mut compiled);
         autoscalers::apply(write, &mut compiled);
         write.put_service(compiled);
         Ok(())
@@ -74,6 +76,10 @@ impl Kind for ReplicaSets {
         history::list(view, "deployments", scope, &|deployment, kept, index| of_revision(view, deployment, kept, index))
     }
 
+    fn remove_derived(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+        history::delete_replica_set(write)
+    }
+
     fn columns(&self) -> &'static [Column] {
         COLUMNS
     }
@@ -87,17 +93,24 @@ fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
 
 fn of_revision(view: &View, deployment: &Value, kept: &KeptTemplate, index: u64) -> Option<Value> {
     let mut tally = PodCounts::of(view, service::of(view, "deployments", deployment)?);
+    let all_pods = tally.pods.len();
     tally.pods.retain(|task| history::hash_of(&task.spec) == kept.hash);
+    let is_only = tally.pods.len() == all_pods && history::hash_of(&tally.service.spec.task) == kept.hash;
+    let replicas = match view.awaited_mode(tally.service) {
+        Mode::Replicated { replicas } if is_only => replicas as usize,
+        _ => tally.pods.len(),
+    };
+    let first_uid = tally.service.spec.workload.as_ref()?.first_uid.as_deref();
     let mut template = history::template(kept);
     template["metadata"]["labels"][history::TEMPLATE_HASH] = kept.hash.as_str().into();
     let mut selector = deployment["spec"]["selector"].clone();
     selector["matchLabels"][history::TEMPLATE_HASH] = kept.hash.as_str().into();
 
-    let mut object = history::revision("replicasets", deployment, kept, index.max(tally.index()));
+    let mut object = history::revision("replicasets", first_uid, deployment, kept, index.max(tally.index()));
     object["metadata"]["generation"] = 1.into();
     object["metadata"]["labels"] = template["metadata"]["labels"].clone();
     object["metadata"]["annotations"][history::REVISION] = kept.revision.to_string().into();
-    object["spec"] = json!({"replicas": tally.pods.len(), "selector": selector, "template": template});
+    object["spec"] = json!({"replicas": replicas, "selector": selector, "template": template});
     object["status"] = status(&tally, &object);
     Some(object)
 }

@@ -7,14 +7,14 @@ use skep_model::pod::JOB_NAME_LABELS;
 use skep_model::task::Task;
 use skep_model::workload::{JobOutcome, JobRecord};
 use skep_model::{ServiceId, Timestamp};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::pod_counts::{PodCounts, add_counts, condition};
-use super::service;
+use super::{job_policies, remains};
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::write::Write;
-use crate::{documents, meta, names};
+use crate::{meta, names};
 
 pub(super) fn status(tally: &PodCounts<'_>, job: &JobRecord) -> Value {
     let is_own = |task: &Task| task.job_iteration == Some(job.iteration);
@@ -22,6 +22,9 @@ pub(super) fn status(tally: &PodCounts<'_>, job: &JobRecord) -> Value {
     let counts =
         [("active", tally.count(is_own)), ("succeeded", job.succeeded as usize), ("failed", job.failed as usize)];
     add_counts(&mut status, &counts);
+    if let Some(indexes) = job_policies::completed_indexes(tally, job) {
+        status["completedIndexes"] = indexes.into();
+    }
     if let Some(start) = job.started_at {
         status["startTime"] = meta::time(start).into();
     }
@@ -55,11 +58,14 @@ pub(super) fn job(cron_job: &ObjectName, service: &ServiceId, iteration: u64, st
 
 pub(super) fn list(view: &View, scope: Scope<'_>) -> Vec<Value> {
     let mut objects = Vec::new();
-    for cron_job in documents::list(view, "cronjobs", scope.namespace) {
-        let Some(service) = service::of(view, "cronjobs", &cron_job) else { continue };
+    for service in remains::services(view, "cronjobs", scope.namespace) {
+        if scope.name.is_some_and(|asked| !asked.starts_with(&names::workload_of(service).name)) {
+            continue;
+        }
+        let Some(cron_job) = remains::object_of(view, service) else { continue };
         let tally = PodCounts::of(view, service);
         let records = tally.progress.into_iter().flat_map(|progress| &progress.jobs);
-        let shown = records.filter(|record| record.outcome != Some(JobOutcome::Deleted));
+        let shown = records.filter(|record| record.outcome != Some(JobOutcome::Deleted) || record.deleted_at.is_some());
         objects.extend(shown.map(|record| of_run(&tally, &cron_job, record)));
     }
     objects
@@ -73,7 +79,10 @@ fn of_run(tally: &PodCounts<'_>, cron_job: &Value, record: &JobRecord) -> Value 
     for key in ["labels", "annotations"].into_iter().filter(|key| template["metadata"][*key].is_object()) {
         object["metadata"][key] = template["metadata"][key].clone();
     }
-    object["metadata"]["ownerReferences"] = json!([meta::owner_reference(cron_job)]);
+    remains::set_owner(&mut object, cron_job);
+    if let Some(time) = record.deleted_at {
+        object["metadata"]["deletionTimestamp"] = meta::time(time).into();
+    }
     object["spec"] = template["spec"].clone();
     for key in JOB_NAME_LABELS {
         object["spec"]["template"]["metadata"]["labels"][key] = object.name().into();
@@ -92,7 +101,11 @@ pub(super) fn delete(write: &mut Write<'_>) -> Option<()> {
     let (cron_job, iteration) = write.name.name.rsplit_once('-')?;
     let service = names::service_of(view, &ObjectName::new("cronjobs", &write.name.namespace, cron_job))?;
     let mut progress = view.workload_progress(&service.id)?.clone();
-    progress.jobs.iter_mut().find(|job| job.iteration.to_string() == iteration)?.outcome = Some(JobOutcome::Deleted);
+    let job = progress.jobs.iter_mut().find(|job| job.iteration.to_string() == iteration)?;
+    job.outcome = Some(JobOutcome::Deleted);
+    if write.is_in_foreground && view.format() >= Format::THIRD {
+        job.deleted_at.get_or_insert(write.now);
+    }
     write.change(view.put_workload_progress(&service.id, progress));
     Some(())
 }

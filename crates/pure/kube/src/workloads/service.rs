@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use skep_control::census::is_released;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::volume::mounts::REPLICAS_LABEL;
-use skep_model::workload::{PodCount, RolloutStrategy, Workload, WorkloadRules};
+use skep_model::workload::{PodCount, Remains, RolloutStrategy, Workload, WorkloadRules};
 use skep_model::{STACK_LABEL, labels};
 use skep_store::View;
 
+use super::{adoption, release, remains};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect};
 use crate::json::Json;
@@ -49,7 +51,14 @@ pub(super) struct Shape {
     pub(super) rules: WorkloadRules,
 }
 
-pub(super) fn compile(write: &mut Write<'_>, object: &Value, shape: Shape) -> Result<ServiceSpec, Status> {
+pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -> Result<ServiceSpec, Status> {
+    let first_uid = release::first_uid(write.view, &write.name).map(str::to_owned);
+    if let Some(first_uid) = &first_uid {
+        release::replace_owner(&mut shape.template, object["metadata"]["uid"].text(), first_uid);
+    }
+    if let Some(left) = names::service_of(write.view, &write.name).filter(|service| service.remains().is_some()) {
+        release::take_over(write, left, object)?;
+    }
     let claims = object["spec"]["volumeClaimTemplates"].items();
     let mut spec = pod::compile(write, &shape.template, shape.path, shape.naming, claims)?;
     spec.name = names::service_name(&write.name);
@@ -57,8 +66,13 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, shape: Shape) -> Re
     spec.task.force_update =
         names::service_of(write.view, &write.name).map_or(0, |present| present.spec.task.force_update);
     let pod_labels = (write.name.resource == "pods").then(|| object["metadata"]["labels"].text_map());
-    spec.workload =
-        Some(Box::new(Workload { object: write.name.clone(), rules: shape.rules, pod_labels, ..Workload::default() }));
+    spec.workload = Some(Box::new(Workload {
+        object: write.name.clone(),
+        rules: shape.rules,
+        pod_labels,
+        first_uid,
+        ..Workload::default()
+    }));
     spec.labels.insert(STACK_LABEL.to_owned(), write.name.namespace.clone());
     if storage::are_for_many(write, &spec.task) {
         spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
@@ -76,10 +90,27 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, shape: Shape) -> Re
     Ok(spec)
 }
 
-pub(super) fn remove(write: &mut Write<'_>) {
-    if let Some(service) = names::service_of(write.view, &write.name) {
+/// Stops the pods that the write's present object controls, if it has any.
+pub(crate) fn remove(write: &mut Write<'_>) {
+    if let Some(service) = controlled(write) {
+        stop_members(write, service);
+    }
+}
+
+pub(super) fn stop_members(write: &mut Write<'_>, service: &Service) {
+    let view = write.view;
+    if view.tasks_of_service(&service.id).any(|task| is_released(view, task)) {
+        remains::leave(write, service, Remains::ReleasedPods);
+    } else {
         write.remove_service(&service.spec.name);
     }
+}
+
+/// The service of the write's present object, unless that has removed or left it.
+pub(super) fn controlled<'a>(write: &Write<'a>) -> Option<&'a Service> {
+    let service = names::service_of(write.view, &write.name)?;
+    let workload = write.service(&service.spec.name)?.workload.as_ref()?;
+    workload.remains.is_none().then_some(&**service)
 }
 
 /// The service of a stored object.
@@ -89,8 +120,10 @@ pub(super) fn of<'a>(view: &'a View, plural: &str, object: &Value) -> Option<&'a
 
 /// Shows the count that Docker's clients or the autoscaler have chosen.
 pub(super) fn unpack_replicas(view: &View, plural: &str, object: &mut Value) {
-    if let Some(Mode::Replicated { replicas }) = of(view, plural, object).map(|service| view.awaited_mode(service)) {
-        object["spec"]["replicas"] = replicas.into();
+    if let Some(service) = of(view, plural, object)
+        && let Mode::Replicated { replicas } = view.awaited_mode(service)
+    {
+        object["spec"]["replicas"] = replicas.saturating_add(adoption::pods_of(service).count() as u64).into();
     }
 }
 

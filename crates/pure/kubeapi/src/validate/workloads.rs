@@ -84,10 +84,37 @@ pub(super) fn stateful_set(spec: &Field<'_>) {
 }
 
 pub(super) fn job(spec: &Field<'_>) {
-    with_template(spec, &["OnFailure", "Never"]);
-    spec.at("completionMode").one_of(&["Indexed", "NonIndexed"]);
+    job_template(spec);
     spec.at("podReplacementPolicy").one_of(&["Failed", "TerminatingOrFailed"]);
-    ["selector", "template", "completions", "completionMode"].iter().for_each(|key| spec.at(key).immutable());
+    ["selector", "template", "completions", "completionMode", "podFailurePolicy"]
+        .iter()
+        .for_each(|key| spec.at(key).immutable());
+}
+
+fn job_template(spec: &Field<'_>) {
+    let rules = spec.at("podFailurePolicy.rules");
+    with_template(spec, if rules.is_set() { &["Never"] } else { &["OnFailure", "Never"] });
+    spec.at("completionMode").one_of(&["Indexed", "NonIndexed"]);
+    let is_work_queue = spec.value["completions"].is_null() && !spec.value["parallelism"].is_null();
+    spec.at("completions")
+        .required_if(is_work_queue && spec.value["completionMode"] == "Indexed", "when completion mode is Indexed");
+    rules.invalid_if(rules.items().len() > 20, "must have at most 20 items");
+    for rule in rules.items() {
+        rule.at("action").required().one_of(&["Count", "FailIndex", "FailJob", "Ignore"]);
+        let exit = rule.at("onExitCodes");
+        rule.invalid_if(
+            exit.is_set() == rule.at("onPodConditions").is_set(),
+            "must have one of onExitCodes and onPodConditions",
+        );
+        if exit.is_set() {
+            exit.at("operator").required().one_of(&["In", "NotIn"]);
+            let (values, name) = (exit.at("values"), exit.at("containerName"));
+            values.invalid_if(!(1..=255).contains(&values.items().len()), "must have 1 to 255 items");
+            let lists = spec.present("template.spec.containers template.spec.initContainers");
+            let is_known = lists.iter().flat_map(Field::items).any(|container| container.value["name"] == name.text());
+            name.invalid_if(name.is_set() && !is_known, "must be the name of a container in the template");
+        }
+    }
 }
 
 pub(super) fn cron_job(spec: &Field<'_>) {
@@ -95,7 +122,7 @@ pub(super) fn cron_job(spec: &Field<'_>) {
     spec.at("concurrencyPolicy").one_of(&["Allow", "Forbid", "Replace"]);
     let counts = spec.present("startingDeadlineSeconds successfulJobsHistoryLimit failedJobsHistoryLimit");
     counts.iter().for_each(|count| count.at_least(0));
-    with_template(&spec.at("jobTemplate.spec"), &["OnFailure", "Never"]);
+    job_template(&spec.at("jobTemplate.spec"));
 }
 
 pub(super) fn autoscaler(spec: &Field<'_>) {

@@ -10,9 +10,11 @@ use skep_model::lifecycle::ContainerRole;
 use skep_model::pod_status::{ContainerPhase, ContainerReport};
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
-use skep_model::workload::{JobOutcome, JobRecord, JobRules};
+use skep_model::workload::{FailureEffect, JobOutcome, JobRecord, JobRules};
 use skep_store::{SlotKey, View};
 
+use super::failures;
+use crate::census::is_released;
 use crate::orchestrate::{ServiceReconciler, TaskStart, is_over, reap};
 
 /// Delay after a failure. It doubles with each further one in a row.
@@ -32,14 +34,17 @@ impl ServiceReconciler<'_> {
 
         let jobs = self.progress(service).jobs;
         let job_of = |task: &Task| jobs.iter().find(|job| Some(job.iteration) == task.job_iteration);
-        for task in self.tasks(service).iter().filter(|task| job_of(task).is_none()) {
+        for task in self.members(service).iter().filter(|task| job_of(task).is_none()) {
             self.desire(&task.id, TaskState::Remove);
         }
-        let mut tasks = self.tasks(service);
+        let mut tasks = self.members(service);
         tasks.retain(|task| {
             !task.status.state.ended_by_itself() || job_of(task).is_none_or(|job| job.outcome.is_some())
         });
         reap::stopped(self.plan, service, &tasks);
+        let mut released = self.tasks(service);
+        released.retain(|task| is_released(self.plan.view(), task));
+        self.remove_stopped(service, &released);
     }
 
     fn scheduled_jobs(&mut self, service: &Service, rules: &JobRules, cron: &Cron) {
@@ -121,7 +126,7 @@ impl ServiceReconciler<'_> {
 
     /// The oldest comes first.
     fn tasks_of_job(&self, service: &Service, iteration: u64) -> Vec<Arc<Task>> {
-        let mut tasks = self.tasks(service);
+        let mut tasks = self.members(service);
         tasks.retain(|task| task.job_iteration == Some(iteration));
         tasks.sort_by_key(|task| task.meta.created_at);
         tasks
@@ -132,14 +137,18 @@ impl ServiceReconciler<'_> {
         job.started_at = (!rules.is_suspended).then(|| job.started_at.unwrap_or(self.plan.now()));
         job.succeeded =
             BTreeSet::from_iter(tasks.iter().filter(|task| is_complete(task)).map(|task| task.slot)).len() as u64;
-        job.failed = tasks.iter().filter(|task| has_failed(self.plan.view(), task)).count() as u64;
+        let failed = tasks.iter().filter(|task| has_failed(self.plan.view(), task));
+        let effects = Vec::from_iter(failed.map(|task| failures::effect(service, task)));
+        job.failed = effects.iter().filter(|effect| **effect != FailureEffect::Ignore).count() as u64;
         let restarts_in_place: u64 = live.iter().map(|task| failed_runs(task)).sum();
 
         let (_, completions) = size(service);
         let is_done =
             if rules.is_work_queue { job.succeeded > 0 && live.is_empty() } else { job.succeeded >= completions };
         let deadline = job.started_at.zip(rules.deadline).map(|(start, time)| start.plus(time));
-        job.outcome = if is_done {
+        job.outcome = if effects.contains(&FailureEffect::FailJob) {
+            Some(JobOutcome::FailedByRule)
+        } else if is_done {
             Some(JobOutcome::Complete)
         } else if job.failed.max(restarts_in_place) > rules.backoff_limit {
             Some(JobOutcome::TooManyFailures)

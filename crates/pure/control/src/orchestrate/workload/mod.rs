@@ -1,11 +1,14 @@
 //! The rules for services of Kubernetes objects, in place of Docker's restart policy and update.
 //!
 //! [`replicas`], [`ordinals`] and [`daemons`] choose the pods that last, and [`rollout`] records how far they are.
-//! [`jobs`] runs pods to their end. Slots, fences and schedules are those of all services.
+//! [`jobs`] runs pods to their end. [`orphans`] looks after those that nothing replaces. Slots, fences and schedules
+//! are those of all services.
 
 mod daemons;
+mod failures;
 mod jobs;
 mod ordinals;
+mod orphans;
 mod replicas;
 mod rollout;
 
@@ -19,7 +22,7 @@ use skep_model::task_error::DEADLINE_EXCEEDED;
 use skep_model::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
 
 use super::{ServiceReconciler, fence, reap};
-use crate::census::may_keep;
+use crate::census::{is_released, may_keep, replaces_pods};
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// A wanted task, as a rollout sees it.
@@ -39,6 +42,7 @@ impl ServiceReconciler<'_> {
         let service = self.plan.view().effective(stored);
         self.fenced = fence::applies(self.plan.view(), &service);
         match rules {
+            _ if !replaces_pods(stored) || self.progress(stored).is_evicted => self.orphans(&service),
             WorkloadRules::Lasting(rules) => self.lasting(&service, &rules),
             WorkloadRules::Job(rules) => self.jobs(&service, &rules),
             WorkloadRules::Once => self.once(&service),
@@ -61,13 +65,19 @@ impl ServiceReconciler<'_> {
         }
         self.record_rollout(service, rules);
 
-        // Pods leave no history.
-        for task in self.tasks(service) {
-            if !task.is_wanted() && task.status.state.is_terminal() && !fence::holds_its_name(self.plan.view(), &task) {
+        let tasks = self.tasks(service);
+        self.remove_stopped(service, &tasks);
+    }
+
+    /// Pods leave no history. Only that of a job stays after its own end.
+    fn remove_stopped(&mut self, service: &Service, tasks: &[Arc<Task>]) {
+        for task in tasks.iter().filter(|task| !task.is_wanted() && task.status.state.is_terminal()) {
+            let is_result = task.job_iteration.is_some() && task.status.state.ended_by_itself();
+            if !is_result && !fence::holds_its_name(self.plan.view(), task) {
                 self.desire(&task.id, TaskState::Remove);
             }
         }
-        let tasks = self.tasks(service);
+        let tasks = Vec::from_iter(tasks.iter().filter_map(|task| self.plan.view().task(&task.id).cloned()));
         reap::stopped(self.plan, service, &tasks);
     }
 
@@ -107,9 +117,16 @@ impl ServiceReconciler<'_> {
         self.plan.view().tasks_of_service(&service.id).cloned().collect()
     }
 
+    /// The tasks that the workload has not released.
+    fn members(&self, service: &Service) -> Vec<Arc<Task>> {
+        let mut tasks = self.tasks(service);
+        tasks.retain(|task| !is_released(self.plan.view(), task));
+        tasks
+    }
+
     fn pods(&mut self, service: &Service, rules: &RolloutRules) -> Vec<Pod> {
         let mut pods = Vec::new();
-        for task in self.tasks(service).into_iter().filter(|task| task.is_wanted()) {
+        for task in self.members(service).into_iter().filter(|task| task.is_wanted()) {
             let is_forced = task.spec.force_update != service.spec.task.force_update;
             // A pod without a node may wait for a claim that only the new template knows.
             let is_replaced = rules.strategy != RolloutStrategy::OnDelete || is_forced || task.node_id.is_none();

@@ -24,10 +24,14 @@ impl ServiceReconciler<'_> {
         let is_shrinking = view.tasks_of_service(&service.id).any(|task| is_leaving(task));
         if order.is_parallel {
             surplus.values().for_each(|pod| self.stop(&pod.task));
-        } else if let Some(top) =
-            surplus.values().next_back().filter(|top| !is_shrinking && (is_whole || !top.is_available))
-        {
-            self.stop(&top.task);
+        } else if let Some(top) = surplus.values().next_back() {
+            // Of several members that report trouble, the highest may be the one with the data. Pods that crash or never
+            // start hold nothing up, so that a broken set can be scaled to zero.
+            let is_in_doubt =
+                is_unready(top) && pods.values().chain(surplus.values()).filter(|pod| is_unready(pod)).count() > 1;
+            if !is_shrinking && !is_in_doubt && (is_whole || !top.is_available) {
+                self.stop(&top.task);
+            }
         }
         self.update_from_top(&pods, replicas, is_whole && surplus.is_empty() && !is_shrinking);
         self.fill_ordinals(service, rules, order, replicas);
@@ -91,4 +95,10 @@ impl ServiceReconciler<'_> {
         !predecessors(view, service, key).iter().any(|task| fence::holds_its_name(view, task))
             && fence::lingering(self.plan, service, key).is_none_or(|(until, _)| self.plan.has_come(until))
     }
+}
+
+/// Whether a pod that has been ready, and has never crashed, fails its readiness probe.
+fn is_unready(pod: &Pod) -> bool {
+    let task = &pod.task;
+    task.status.state == TaskState::Running && !task.is_ready() && task.failures_in_place().is_none()
 }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::service::Service;
-use skep_model::workload::{RolloutRules, RolloutStrategy};
+use skep_model::workload::{RolloutRules, RolloutStrategy, WorkloadProgress};
 use skep_store::SlotKey;
 
 use super::Pod;
@@ -18,7 +18,7 @@ impl ServiceReconciler<'_> {
             (_, unavailable) if self.is_exclusive(service) => (0, unavailable.max(1)),
             limits => limits,
         };
-        self.replace_settled(service, rules, replicas + surge);
+        self.replace_settled(service, rules, replicas, replicas + surge);
 
         let pods = by_worth(self.pods(service, rules));
         let (mut old, mut new): (Vec<_>, Vec<_>) = pods.into_iter().partition(|pod| pod.is_outdated);
@@ -49,16 +49,17 @@ impl ServiceReconciler<'_> {
 
     fn has_old_pods_running(&self, service: &Service) -> bool {
         let view = self.plan.view();
-        view.tasks_of_service(&service.id).any(|task| !service.is_current(task) && !is_over(view, task))
+        self.members(service).iter().any(|task| !service.is_current(task) && !is_over(view, task))
     }
 
-    /// Replaces lost pods of the settled template by their like, so that a stalled rollout does not eat them up.
-    fn replace_settled(&mut self, service: &Service, rules: &RolloutRules, most: usize) {
+    /// Replaces lost pods of the settled template by their like, so that a stalled rollout does not eat them up. If
+    /// the workload has grown, they keep their share of it.
+    fn replace_settled(&mut self, service: &Service, rules: &RolloutRules, replicas: usize, most: usize) {
         let is_rolling = matches!(rules.strategy, RolloutStrategy::Rolling { .. });
         let Some(settled) = self.plan.view().before_rollout(service).filter(|_| is_rolling) else { return };
         let pods = self.pods(service, rules);
         let left = pods.iter().filter(|pod| settled.is_current(&pod.task)).count();
-        let lost = (self.progress(service).settled_pods as usize).saturating_sub(left);
+        let lost = settled_share(&self.progress(service), rules, replicas).saturating_sub(left);
         self.add_replicas(&settled, lost.min(most.saturating_sub(pods.len())), true);
     }
 
@@ -87,6 +88,24 @@ impl ServiceReconciler<'_> {
             };
             self.create(service, &SlotKey::Slot(slot), start);
         }
+    }
+}
+
+/// The most pods that a rollout may have.
+pub(super) fn rollout_size(rules: &RolloutRules, replicas: usize) -> u64 {
+    let (surge, _) = rules.strategy.limits(replicas);
+    replicas.saturating_add(surge) as u64
+}
+
+/// The number of pods that should have the settled template, rounded to the nearest.
+fn settled_share(progress: &WorkloadProgress, rules: &RolloutRules, replicas: usize) -> usize {
+    let size = rollout_size(rules, replicas);
+    match progress.rollout_size {
+        Some(earlier @ 1..) if earlier < size => {
+            let share = progress.settled_pods.saturating_mul(size).saturating_add(earlier / 2) / earlier;
+            replicas.min(share as usize)
+        }
+        _ => progress.settled_pods as usize,
     }
 }
 

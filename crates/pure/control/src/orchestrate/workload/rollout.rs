@@ -2,8 +2,10 @@
 
 use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
 use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
+use skep_store::Format;
 
 use super::Pod;
+use super::replicas::rollout_size;
 use crate::orchestrate::ServiceReconciler;
 
 impl ServiceReconciler<'_> {
@@ -23,6 +25,11 @@ impl ServiceReconciler<'_> {
         let is_settled =
             |pod: &&Pod| pod.is_outdated && settled.as_ref().is_some_and(|settled| settled.is_current(&pod.task));
         progress.settled_pods = pods.iter().filter(is_settled).count() as u64;
+        let has_share = progress.settled_pods > 0 && self.plan.view().format() >= Format::THIRD;
+        progress.rollout_size = match service.spec.mode {
+            Mode::Replicated { replicas } if has_share => Some(rollout_size(rules, replicas as usize)),
+            _ => None,
+        };
         if !rules.min_ready.is_zero() {
             let times = pods.iter().filter(|pod| pod.is_available).filter_map(|pod| pod.task.ready_since());
             progress.available_if_ready_by = times.max().unwrap_or_default();
@@ -60,7 +67,7 @@ impl ServiceReconciler<'_> {
 
     fn report_update(&mut self, service: &Service, progress: &WorkloadProgress) {
         let reported = service.update_status.as_ref();
-        let has_old = self.plan.view().tasks_of_service(&service.id).any(|task| !service.is_current(task));
+        let has_old = self.members(service).iter().any(|task| !service.is_current(task));
         let is_complete = progress.phase == RolloutPhase::Complete;
         if reported.is_none() && (is_complete || !has_old) {
             return;

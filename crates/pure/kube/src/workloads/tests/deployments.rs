@@ -107,3 +107,12 @@ fn a_deployment_that_is_made_again_waits_for_the_last_writer_of_its_claim() {
     web.pass(0);
     assert_eq!(web.images(), "three");
 }
+
+#[test]
+fn a_stalled_rollout_grows_in_proportion() {
+    let strategy = json!({"rollingUpdate": {"maxSurge": 3, "maxUnavailable": 2}});
+    let mut web = Web::new("Deployment", json!({"replicas": 10, "strategy": strategy}));
+    web.roll_out("bad");
+    web.change(json!({"replicas": 30}));
+    assert_eq!(["one", "bad"].map(|image| web.images().matches(image).count()), [20, 13]);
+}

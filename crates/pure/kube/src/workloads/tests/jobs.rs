@@ -1,3 +1,5 @@
+use skep_model::pod_status::{ContainerReport, PodStatus, RunEnd};
+
 use super::*;
 
 impl Web {
@@ -84,4 +86,33 @@ fn a_cron_job_keeps_its_last_runs_with_their_pods() {
     let pods = web.cluster.list("pods", "default");
     assert_eq!(pods.len(), 2);
     assert_eq!(pods[0]["metadata"]["ownerReferences"][0]["uid"], jobs[1]["metadata"]["uid"]);
+}
+
+#[test]
+fn an_indexed_job_repeats_only_the_index_that_failed() {
+    let mut web = Web::new("Job", json!({"completionMode": "Indexed", "completions": 5, "parallelism": 5}));
+    web.cluster.settle_with(&|task| if task.slot == Some(3) { TaskState::Failed } else { TaskState::Complete });
+    assert_eq!(web.object()["status"]["completedIndexes"], "0-2,4");
+    web.pass(10);
+    assert_eq!(web.names("pods").iter().filter(|pod| pod.starts_with("web-3-")).count(), 2);
+    web.end_pods(TaskState::Complete);
+    assert_eq!(web.object()["status"]["completedIndexes"], "0-4");
+}
+
+#[test]
+fn a_failure_policy_ignores_disruptions_and_ends_the_job_at_an_exit_code() {
+    let rules = json!([
+        {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]},
+        {"action": "FailJob", "onExitCodes": {"operator": "In", "values": [42]}},
+    ]);
+    for (code, reason) in [(42, "PodFailurePolicy"), (1, "BackoffLimitExceeded")] {
+        let mut web = Web::new("Job", json!({"backoffLimit": 0, "podFailurePolicy": {"rules": rules}}));
+        web.delete_pods();
+        web.pass(10);
+        let report =
+            ContainerReport { last_end: Some(RunEnd { code, ..RunEnd::default() }), ..ContainerReport::default() };
+        let pod = web.names("pods").remove(0);
+        web.report(&pod, TaskState::Failed, PodStatus { containers: vec![report], ..PodStatus::default() });
+        assert_eq!(web.reason(), reason);
+    }
 }

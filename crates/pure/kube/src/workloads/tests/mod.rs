@@ -3,6 +3,7 @@
 mod deployments;
 mod generated;
 mod jobs;
+mod orphans;
 mod sets;
 mod views;
 
@@ -11,7 +12,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_control::membership;
-use skep_model::task::{Task, TaskState};
+use skep_model::assignment::TaskReport;
+use skep_model::pod_status::PodStatus;
+use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_store::Change;
 
 use crate::json::Json;
 use crate::names;
@@ -110,6 +114,15 @@ impl Web {
         for pod in self.names("pods") {
             self.cluster.delete("pods", "default", &pod).unwrap();
         }
+        self.pass(0);
+    }
+
+    /// Has the host of a pod report about its containers.
+    fn report(&mut self, pod: &str, state: TaskState, containers: PodStatus) {
+        let status =
+            TaskStatus { state, at: self.cluster.now, pod: Some(Box::new(containers)), ..TaskStatus::default() };
+        let report = TaskReport { task_id: self.task(pod).id.clone(), status };
+        self.cluster.commit(vec![Change::SetTaskStatus(vec![report])]);
         self.pass(0);
     }
 

@@ -1,3 +1,5 @@
+use skep_model::pod_status::PodStatus;
+
 use super::*;
 use crate::verbs::Verb;
 
@@ -94,4 +96,16 @@ fn a_daemon_set_keeps_its_bounds_while_its_pods_are_younger_than_min_ready_secon
     let mut web = Web::new("DaemonSet", json!({"minReadySeconds": 600}));
     web.roll_out("bad");
     assert_eq!(web.images(), "bad one one");
+}
+
+#[test]
+fn a_set_does_not_shrink_while_several_members_are_unready() {
+    let mut web = Web::new("StatefulSet", json!({"replicas": 2}));
+    for pod in web.names("pods") {
+        web.report(&pod, TaskState::Running, PodStatus::default());
+    }
+    web.change(json!({"replicas": 0}));
+    assert_eq!(web.names("pods").len(), 2);
+    web.report("web-0", TaskState::Running, PodStatus { is_ready: true, ..PodStatus::default() });
+    assert!(web.names("pods").is_empty());
 }

@@ -1,0 +1,28 @@
+//! The pods of a deleted workload. They run on in its service, which keeps their names and their storage from other
+//! pods, and none is replaced.
+
+use skep_model::service::Service;
+use skep_model::task::TaskState;
+use skep_model::workload::Remains;
+use skep_store::Change;
+
+use crate::orchestrate::ServiceReconciler;
+
+impl ServiceReconciler<'_> {
+    pub(super) fn orphans(&mut self, service: &Service) {
+        let keeps_members = service.remains() != Some(Remains::ReleasedPods);
+        for task in self.members(service) {
+            // A task that is only prepared has never been a pod.
+            if !keeps_members || task.desired_state == TaskState::Ready {
+                self.desire(&task.id, if task.may_be_running() { TaskState::Shutdown } else { TaskState::Remove });
+            }
+        }
+        self.stop_displaced(service);
+        let tasks = self.tasks(service);
+        self.remove_stopped(service, &tasks);
+        self.edit_progress(service, |progress| progress.settled_pods = 0);
+        if service.update_status.is_some() {
+            self.plan.push(Change::SetUpdateStatus { service_id: service.id.clone(), status: None });
+        }
+    }
+}
