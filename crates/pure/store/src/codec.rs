@@ -179,7 +179,7 @@ impl Store {
         with_shared_templates(contents.tasks).for_each(|o| view.put_task(o));
         contents.secrets.into_iter().for_each(|o| view.put_blob(o));
         contents.configs.into_iter().for_each(|o| view.put_blob(o));
-        view.resources.extend(contents.resources.into_iter().map(|resource| (resource.key(), resource)));
+        contents.resources.iter().for_each(|resource| view.put_resource(resource));
         for (service, slot, record) in contents.restarts {
             view.restarts.insert((service, slot), record);
         }

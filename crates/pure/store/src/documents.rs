@@ -19,6 +19,20 @@ impl View {
         documents.take_while(|stored| stored.name.starts_with(&prefix)).collect()
     }
 
+    pub fn document_count(&self, resource: &str, namespace: &str) -> usize {
+        self.resource_index.document_counts.get(&format!("{resource}/{namespace}")).copied().unwrap_or(0)
+    }
+
+    /// The documents that were deleted and wait for their finalizers or their users.
+    pub fn terminating_documents(&self) -> impl Iterator<Item = Stored<'_, Document>> {
+        self.resource_index.terminating_documents.iter().filter_map(|name| self.get(name))
+    }
+
+    /// The documents with `ownerReferences`.
+    pub fn owned_documents(&self) -> impl Iterator<Item = Stored<'_, Document>> {
+        self.resource_index.owned_documents.iter().filter_map(|name| self.get(name))
+    }
+
     /// Every namespace has a label with its name, also one that is not stored.
     pub fn namespace_labels(&self, namespace: &str) -> Labels {
         let stored = self.document(&ObjectName::new("namespaces", "", namespace));

@@ -22,6 +22,7 @@ mod hidden_secrets;
 mod old_forms;
 mod pod_network;
 mod previews;
+mod resource_index;
 mod resources;
 mod restart;
 mod stacks;

@@ -17,6 +17,7 @@ use crate::derived::{Derived, Latest};
 use crate::format::{Format, Needs};
 use crate::hidden_secrets;
 use crate::requests::Requests;
+use crate::resource_index::ResourceIndex;
 use crate::restart::{FailureRecord, RestartKey, RestartRecord, SlotKey};
 
 /// The replicated state at one index.
@@ -58,6 +59,7 @@ pub struct View {
     pub(crate) by_service: OrdMap<ServiceId, Tasks>,
     pub(crate) by_node: OrdMap<NodeId, Tasks>,
     pub(crate) waiting: Tasks,
+    pub(crate) resource_index: ResourceIndex,
     /// The owners are derived. The cursors are state of their own, and in the snapshot.
     pub(crate) addresses: OrdMap<NetworkId, Addresses>,
 

@@ -51,7 +51,7 @@ impl Entry {
         }
         let meta = old.as_ref().map_or(self.created(), |old| self.touched(old.meta));
         let new = Arc::new(Resource { meta, ..resource });
-        self.view.resources.insert(key, new.clone());
+        self.view.put_resource(&new);
         self.emit(Object::Resource(old, Some(new)));
     }
 
@@ -61,6 +61,9 @@ impl Entry {
     }
 
     fn owned_by(&self, owner: &Owner) -> Vec<ResourceKey> {
+        if let Owner::Resource(key) = owner {
+            return self.view.resource_index.by_owner.get(key).map_or_else(Vec::new, |owned| owned.to_vec());
+        }
         let owned = self.view.resources.iter().filter(|(_, resource)| resource.owner.as_ref() == Some(owner));
         owned.map(|(key, _)| key.clone()).collect()
     }
@@ -68,7 +71,7 @@ impl Entry {
     /// Removes resources, and those that they own.
     fn remove_resources(&mut self, mut keys: Vec<ResourceKey>) {
         while let Some(key) = keys.pop() {
-            if let Some(old) = self.view.resources.remove(&key) {
+            if let Some(old) = self.view.take_resource(&key) {
                 self.emit(Object::Resource(Some(old), None));
                 keys.extend(self.owned_by(&Owner::Resource(key)));
             }

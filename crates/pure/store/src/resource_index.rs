@@ -1,0 +1,82 @@
+//! Indexes of the table of resources, so that a write of one object need not look at all others.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use skep_model::kubernetes::Document;
+use skep_model::resource::{Owner, Resource, ResourceKey};
+
+use crate::view::View;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ResourceIndex {
+    /// The resources that another resource owns, by that owner.
+    pub(crate) by_owner: OrdMap<ResourceKey, Arc<Vec<ResourceKey>>>,
+    /// The number of documents of each kind in each namespace, under names such as `pods/shop`.
+    pub(crate) document_counts: OrdMap<String, usize>,
+    pub(crate) terminating_documents: OrdSet<String>,
+    /// The documents with `ownerReferences`.
+    pub(crate) owned_documents: OrdSet<String>,
+}
+
+/// The part of a resource that the indexes depend on, beside its key.
+fn indexed_part(resource: &Resource) -> (&Option<Owner>, Option<(bool, bool)>) {
+    let document = resource.of_kind::<Document>().map(|stored| stored.spec);
+    (&resource.owner, document.map(|document| (document.is_terminating, document.owner_uids.is_empty())))
+}
+
+fn collection_of(document: &str) -> &str {
+    document.rsplit_once('/').map_or(document, |(collection, _)| collection)
+}
+
+impl ResourceIndex {
+    fn add(&mut self, resource: &Resource) {
+        if let Some(Owner::Resource(owner)) = &resource.owner {
+            let owned = Arc::make_mut(self.by_owner.entry(owner.clone()).or_default());
+            owned.push(resource.key());
+            owned.sort();
+        }
+        let Some(document) = resource.of_kind::<Document>() else { return };
+        *self.document_counts.entry(collection_of(document.name).to_owned()).or_default() += 1;
+        if document.spec.is_terminating {
+            self.terminating_documents.insert(resource.name.clone());
+        }
+        if !document.spec.owner_uids.is_empty() {
+            self.owned_documents.insert(resource.name.clone());
+        }
+    }
+
+    fn remove(&mut self, resource: &Resource) {
+        if let Some(Owner::Resource(owner)) = &resource.owner
+            && let Some(owned) = self.by_owner.get_mut(owner)
+        {
+            let removed = resource.key();
+            Arc::make_mut(owned).retain(|key| *key != removed);
+            if owned.is_empty() {
+                self.by_owner.remove(owner);
+            }
+        }
+        let Some(document) = resource.of_kind::<Document>() else { return };
+        match self.document_counts.get_mut(collection_of(document.name)) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.document_counts.remove(collection_of(document.name)),
+        }
+        self.terminating_documents.remove(document.name);
+        self.owned_documents.remove(document.name);
+    }
+}
+
+impl View {
+    pub(crate) fn put_resource(&mut self, resource: &Arc<Resource>) {
+        match self.resources.insert(resource.key(), resource.clone()) {
+            Some(old) if indexed_part(&old) == indexed_part(resource) => return,
+            Some(old) => self.resource_index.remove(&old),
+            None => {}
+        }
+        self.resource_index.add(resource);
+    }
+
+    pub(crate) fn take_resource(&mut self, key: &ResourceKey) -> Option<Arc<Resource>> {
+        self.resources.remove(key).inspect(|old| self.resource_index.remove(old))
+    }
+}
