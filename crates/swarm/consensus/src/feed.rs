@@ -1,7 +1,7 @@
 //! Views and events for readers: the latest applied view, and a bounded stream of applied changes. A reader that falls
 //! behind is told to start again from a view.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use skep_store::{Event, View};
@@ -23,10 +23,17 @@ pub enum Notice {
     Resync { index: u64 },
 }
 
+/// A reader that must get every view. It is called before any other reader can see the view, so it must not block.
+pub trait Recorder: Send + Sync {
+    /// `events` lead from the previous view to this one. They are `None` at the start and after a snapshot.
+    fn record(&self, view: &View, events: Option<Arc<[Event]>>);
+}
+
 /// The latest applied state and the stream of changes. Readers and the writer never wait for each other.
 pub(crate) struct Published {
     latest: ArcSwap<(u64, View)>,
     sender: broadcast::Sender<Notice>,
+    recorder: Mutex<Option<Weak<dyn Recorder>>>,
     /// Ends every stream; the last view stays readable.
     closed: CancellationToken,
 }
@@ -34,7 +41,12 @@ pub(crate) struct Published {
 impl Published {
     pub(crate) fn new(index: u64, view: View) -> Arc<Self> {
         let (sender, _) = broadcast::channel(FEED_CAPACITY);
-        Arc::new(Self { latest: ArcSwap::from_pointee((index, view)), sender, closed: CancellationToken::new() })
+        Arc::new(Self {
+            latest: ArcSwap::from_pointee((index, view)),
+            sender,
+            closed: CancellationToken::new(),
+            recorder: Mutex::default(),
+        })
     }
 
     pub(crate) fn view(&self) -> View {
@@ -47,16 +59,34 @@ impl Published {
 
     /// Publishes the view before the notice, so that a reader that receives the notice can see the change.
     pub(crate) fn applied(&self, index: u64, view: View, events: Vec<Event>) {
-        self.latest.store(Arc::new((index, view)));
+        let events: Arc<[Event]> = events.into();
+        self.store(index, view, Some(events.clone()));
         if !events.is_empty() {
             // It fails without listeners, which is fine.
-            let _ = self.sender.send(Notice::Applied { index, events: events.into() });
+            let _ = self.sender.send(Notice::Applied { index, events });
         }
     }
 
     pub(crate) fn replaced(&self, index: u64, view: View) {
-        self.latest.store(Arc::new((index, view)));
+        self.store(index, view, None);
         let _ = self.sender.send(Notice::Resync { index });
+    }
+
+    fn store(&self, index: u64, view: View, events: Option<Arc<[Event]>>) {
+        let recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(recorder) = recorder.as_ref().and_then(Weak::upgrade) {
+            recorder.record(&view, events);
+        }
+        self.latest.store(Arc::new((index, view)));
+    }
+
+    pub(crate) fn record_with(&self, recorder: &Arc<dyn Recorder>) {
+        let mut present = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = Arc::downgrade(recorder);
+        if !present.as_ref().is_some_and(|present| present.ptr_eq(&new)) {
+            recorder.record(&self.view(), None);
+            *present = Some(new);
+        }
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>) -> EventStream {
@@ -73,7 +103,7 @@ pub struct EventStream {
     receiver: broadcast::Receiver<Notice>,
     closed: CancellationToken,
     /// Weak, so that a reader does not keep a closed feed open.
-    published: std::sync::Weak<Published>,
+    published: Weak<Published>,
 }
 
 impl EventStream {

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use crate::boxed;
 use crate::config::Config;
 use crate::error::{Error, ProposeError};
-use crate::feed::{EventStream, Published};
+use crate::feed::{EventStream, Published, Recorder};
 use crate::log::LogStore;
 use crate::machine::{Machine, Raft};
 use crate::member::{Leadership, Peer};
@@ -262,6 +262,11 @@ impl Consensus {
     /// Returns the stream of changes from now on. To miss none, subscribe first and then take a view.
     pub fn events(&self) -> EventStream {
         self.inner.published.subscribe()
+    }
+
+    /// Gives the present view and every later one to `recorder`, until that is dropped or another takes its place.
+    pub fn record_with(&self, recorder: &Arc<dyn Recorder>) {
+        self.inner.published.record_with(recorder);
     }
 
     /// Lets a reign outlast the loss of its quorum by `grace`, unless a later term begins. Meanwhile the leader's

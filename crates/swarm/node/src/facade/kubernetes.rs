@@ -1,15 +1,23 @@
-//! The certificate with which a manager serves the Kubernetes API.
+//! The certificate and the views with which a manager serves the Kubernetes API.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_cluster::ca::Signer;
 use skep_cluster::{NodeError, Result};
+use skep_consensus::Recorder;
 
 use super::Node;
 use crate::address;
 
 impl Node {
+    /// Gives every view of this manager to `recorder`. A repeated call does nothing, unless the manager was restarted.
+    pub fn record_views(&self, recorder: &Arc<dyn Recorder>) -> Result<()> {
+        self.inner.manager()?.consensus().record_with(recorder);
+        Ok(())
+    }
+
     /// Returns a new key and its chain to the swarm's root as PEM, for `names` and this host's addresses.
     pub fn kubernetes_certificate(&self, mut names: BTreeSet<String>, life: Duration) -> Result<String> {
         let view = self.view()?;
