@@ -1,6 +1,7 @@
 //! The Kubernetes API beside a real Kubernetes, each with one node. All times include the runs of `kubectl`.
 
 mod cluster;
+mod watches;
 
 use std::ops::Range;
 use std::path::Path;
@@ -22,6 +23,7 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
     starts(&cluster, out)?;
     lists(&cluster, options.listed_pods, out)?;
     drop(cluster);
+    watches::measure(&Cluster::of_skep(skep, tar)?, out)?;
     services(&Cluster::of_skep(skep, tar)?, out)
 }
 
@@ -33,7 +35,8 @@ pub(super) fn measure_peer(skep: &Path, options: &Options, tar: &ImageTar, out: 
     }
     let cluster = Cluster::of_peer(skep, tar)?;
     starts(&cluster, out)?;
-    lists(&cluster, options.listed_pods, out)
+    lists(&cluster, options.listed_pods, out)?;
+    watches::measure(&cluster, out)
 }
 
 fn put(out: &mut Figures, name: &str, value: f64) {
