@@ -18,16 +18,19 @@ KINDS_KEY = "x-kubernetes-group-version-kind"
 
 BUILT_IN = {
     "v1": "ConfigMap DeleteOptions Endpoints Event LimitRange Namespace Node PersistentVolume PersistentVolumeClaim "
-    "Pod ReplicationController ResourceQuota Secret Service ServiceAccount",
+    "Pod PodTemplate ReplicationController ResourceQuota Secret Service ServiceAccount",
     "apps/v1": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
-    "authentication.k8s.io/v1": "SelfSubjectReview TokenRequest",
-    "authorization.k8s.io/v1": "SelfSubjectAccessReview SelfSubjectRulesReview",
+    "authentication.k8s.io/v1": "SelfSubjectReview TokenRequest TokenReview",
+    "authorization.k8s.io/v1": "LocalSubjectAccessReview SelfSubjectAccessReview SelfSubjectRulesReview "
+    "SubjectAccessReview",
     "autoscaling/v1": "HorizontalPodAutoscaler Scale",
     "autoscaling/v2": "HorizontalPodAutoscaler",
     "batch/v1": "CronJob Job",
     "coordination.k8s.io/v1": "Lease",
     "discovery.k8s.io/v1": "EndpointSlice",
+    "events.k8s.io/v1": "Event",
     "networking.k8s.io/v1": "Ingress IngressClass NetworkPolicy",
+    "node.k8s.io/v1": "RuntimeClass",
     "policy/v1": "Eviction PodDisruptionBudget",
     "rbac.authorization.k8s.io/v1": "ClusterRole ClusterRoleBinding Role RoleBinding",
     "scheduling.k8s.io/v1": "PriorityClass",
@@ -49,7 +52,6 @@ ISTIO = {
 NEVER_STORED = {
     "admissionregistration.k8s.io/v1": "MutatingWebhookConfiguration ValidatingAdmissionPolicy "
     "ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration",
-    "apiextensions.k8s.io/v1": "CustomResourceDefinition",
     "apiregistration.k8s.io/v1": "APIService",
     "extensions.istio.io/v1alpha1": "WasmPlugin",
     "metrics.k8s.io/v1beta1": "NodeMetrics PodMetrics",

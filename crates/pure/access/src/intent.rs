@@ -205,6 +205,19 @@ pub struct ObjectWrite {
     pub privileges: Vec<String>,
 }
 
+impl ObjectWrite {
+    /// Whether programs make such writes every few seconds for as long as they run, to keep a lock or to report a state.
+    /// They have no line in the audit log, and do not count towards its rate limit.
+    pub fn is_routine(&self) -> bool {
+        let Action { verb, resource, subresource, .. } = &self.action;
+        let is_update = verb == "update" || verb == "patch";
+        let is_state = subresource == "status" || ["configmaps", "endpoints", "pods"].contains(&resource.as_str());
+        let is_report = (is_update && is_state) || resource == "events";
+        let is_plain = self.services.is_empty() && self.intents.is_empty() && self.privileges.is_empty();
+        (is_update && resource == "leases") || (matches!(self.user, User::Account { .. }) && is_report && is_plain)
+    }
+}
+
 /// A request to make a stack as its files say.
 #[derive(Clone)]
 pub struct Deployment {

@@ -15,7 +15,7 @@ use skep_store::View;
 
 pub use self::roles::{AGGREGATE_TO, BUILT_IN_ROLES, rules_of_role};
 pub use self::rules::{Action, is_about_urls, rule_about_urls};
-pub use self::tokens::{account_of_token, pod_token, requested_token};
+pub use self::tokens::{account_of_token, pod_token, requested_token, secret_token, user_of_token};
 pub use self::user::User;
 
 /// Limit of the combinations of verb, group, resource and name that somebody who is no admin grants at once.
@@ -23,13 +23,38 @@ const MAX_GRANTED_ACTIONS: usize = 10_000;
 
 /// Returns the user's rules in a namespace, or with an empty one those for the whole cluster.
 pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
-    let mut found = roles::of_everybody();
-    if let User::Person { role, .. } = user {
-        found.extend(roles::of_skep_role(view, role, namespace));
+    let role = if let User::Person { role, .. } = user { Some(role) } else { None };
+    rules_of_subject(view, &user.name(), &user.groups(), role, namespace)
+}
+
+/// What a review of access asks about.
+pub enum Question<'a> {
+    Action(Action),
+    Url { verb: &'a str, path: &'a str },
+}
+
+/// Decides for a user that a review names. The name of one of skep's tokens has that token's role.
+pub fn is_allowed_to(view: &View, name: &str, groups: &[String], question: &Question<'_>) -> bool {
+    let role = view.get::<skep_model::access::Token>(name).map(|token| &token.spec.role);
+    let rules_in = |namespace: &str| rules_of_subject(view, name, groups, role, namespace);
+    match question {
+        Question::Action(action) => rules_in(&action.namespace).iter().any(|rule| action.is_allowed_by(rule)),
+        Question::Url { verb, path } => rules_in("").iter().any(|rule| rules::allows_url(rule, verb, path)),
     }
-    let (name, groups) = (user.name(), user.groups());
+}
+
+fn rules_of_subject(
+    view: &View,
+    name: &str,
+    groups: &[String],
+    role: Option<&Role>,
+    namespace: &str,
+) -> Vec<AccessRule> {
+    let mut found = roles::of_everybody();
+    found.extend(role.into_iter().flat_map(|role| roles::of_skep_role(view, role, namespace)));
     for binding in view.all::<RoleBinding>().map(|stored| stored.spec) {
-        let is_subject = binding.users.contains(&name) || binding.groups.iter().any(|group| groups.contains(group));
+        let is_subject =
+            binding.users.iter().any(|user| user == name) || binding.groups.iter().any(|group| groups.contains(group));
         if is_subject && (binding.namespace.is_empty() || binding.namespace == namespace) {
             found.extend(rules_of_role(view, &binding.role).into_iter().flatten());
         }

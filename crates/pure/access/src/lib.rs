@@ -34,6 +34,7 @@ mod routes;
 mod selection;
 mod snapshots;
 mod target_address;
+pub mod token;
 mod transfer;
 mod volume_use;
 

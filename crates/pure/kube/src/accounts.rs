@@ -1,7 +1,11 @@
 //! Service accounts. Every namespace has one named `default`.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use skep_access::kubernetes::secret_token;
 use skep_kubeapi::Status;
+use skep_model::kubernetes::ObjectName;
 use skep_store::View;
 
 use crate::fields::{Fields, Use};
@@ -14,7 +18,24 @@ const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// The fields that are compiled into the account's pods.
 const FOR_PODS: [&str; 2] = ["automountServiceAccountToken", "imagePullSecrets"];
 
+pub(crate) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
+const ACCOUNT_OF_TOKEN: &str = "kubernetes.io/service-account.name";
+
 pub(crate) struct ServiceAccounts;
+
+/// Gives a Secret of the [`TOKEN_TYPE`] the files that a pod of its account has.
+pub(crate) fn fill_token_secret(write: &Write<'_>, secret: &mut Value) -> Result<(), Status> {
+    let metadata = &secret["metadata"];
+    let token =
+        secret_token(write.view, &write.name, metadata["uid"].text(), metadata["annotations"][ACCOUNT_OF_TOKEN].text());
+    let (token, cluster) =
+        token.zip(write.view.cluster()).ok_or_else(|| Status::internal("the swarm has no key for tokens"))?;
+    for (key, text) in [("ca.crt", &cluster.root_ca.cert_pem), ("namespace", &write.name.namespace), ("token", &token)]
+    {
+        secret["data"][key] = STANDARD.encode(text).into();
+    }
+    Ok(())
+}
 
 impl Kind for ServiceAccounts {
     fn resource(&self) -> &'static str {
@@ -24,7 +45,7 @@ impl Kind for ServiceAccounts {
     fn fields(&self) -> Fields {
         &[
             ("automountServiceAccountToken imagePullSecrets", Use::Done),
-            ("secrets", Use::NoEffect("tokens are not kept in Secrets")),
+            ("secrets", Use::NoEffect("a token's Secret names its account")),
         ]
     }
 
@@ -43,6 +64,16 @@ impl Kind for ServiceAccounts {
                 spec.workload.as_ref().filter(|_| identity.is_some_and(|pod| pod.account == object.name()))
             {
                 write.recompile(workload.object.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Otherwise its tokens would be valid again for the next account of this name.
+    fn remove(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
+        for secret in write.documents("secrets", Some(object.namespace())) {
+            if secret["type"] == TOKEN_TYPE && secret["metadata"]["annotations"][ACCOUNT_OF_TOKEN] == object.name() {
+                write.delete(ObjectName::new("secrets", secret.namespace(), secret.name()));
             }
         }
         Ok(())

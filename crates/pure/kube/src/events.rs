@@ -69,9 +69,7 @@ impl Kind for Events {
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
-        if scope.name.is_some_and(|name| !subject::may_be_derived(name)) {
-            return Vec::new();
-        }
+        let scope = Scope { name: scope.name.map(subject::name_in), ..scope };
         let mut events = pods::all(view, scope);
         events.extend(objects::all(view, scope));
         events

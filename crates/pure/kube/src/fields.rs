@@ -23,6 +23,9 @@ pub(crate) enum Use {
 /// The members that all kinds have, and that the verbs deal with.
 pub(crate) const COMMON: [&str; 4] = ["apiVersion", "kind", "metadata", "status"];
 
+/// The path of an entry for all fields that have no other.
+pub(crate) const ANY_FIELD: &str = "*";
+
 /// A table with one whole path in each entry, and without [`Use::Like`].
 pub(crate) struct Table(pub(crate) Vec<(String, Use)>);
 
@@ -59,7 +62,7 @@ impl Table {
         let mut causes = Vec::new();
         for (key, value) in object.as_object().into_iter().flatten().filter(|(key, _)| !COMMON.contains(&key.as_str()))
         {
-            self.check(value, key, key, None, &mut causes);
+            self.check(value, key, key, self.entry(ANY_FIELD), &mut causes);
         }
         causes
     }

@@ -48,6 +48,7 @@ pub(crate) trait Kind: Sync {
     }
 
     /// Lists the derived objects. It may return more than the scope asks for. A stored object hides one of its name.
+    /// If the scope names what objects are derived from, such as the Deployment of ReplicaSets, it must return those.
     fn derived(&self, _view: &View, _scope: Scope<'_>) -> Vec<Value> {
         Vec::new()
     }

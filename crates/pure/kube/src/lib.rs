@@ -10,17 +10,21 @@
 
 #![forbid(unsafe_code)]
 
+mod custom;
 mod documents;
 mod fields;
 pub mod json;
 mod kind;
 pub mod meta;
 pub mod names;
+mod selectable;
 pub mod selectors;
 mod write;
+mod written_status;
 
 mod accounts;
 mod budgets;
+mod custom_kinds;
 mod data;
 mod events;
 mod namespaces;
@@ -28,11 +32,14 @@ mod network;
 mod nodes;
 mod placement;
 mod pod;
+mod pod_templates;
+mod quotas;
 mod rbac;
 mod routes;
 mod storage;
 mod workloads;
 
+pub mod changes;
 mod read;
 mod registry;
 mod scale;
@@ -44,6 +51,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use custom::discover;
 pub use kind::Scope;
 pub use read::{get, list};
 pub use scale::scale_of;

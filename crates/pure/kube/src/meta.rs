@@ -45,6 +45,11 @@ pub fn version(index: u64) -> String {
     index.max(1).saturating_mul(2).to_string()
 }
 
+/// The index of the log in an object's resourceVersion.
+pub fn index_of(object: &Value) -> Option<u64> {
+    Some(object["metadata"]["resourceVersion"].text().parse::<u64>().ok()? / 2)
+}
+
 /// Begins a derived object. Its uid is [`uid`] of the seed.
 pub fn derived(plural: &str, namespace: &str, name: &str, seed: &str, created: Timestamp, index: u64) -> Value {
     let resource = catalog::by_plural(plural);

@@ -45,8 +45,16 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &crate::nodes::Nodes,
     &crate::nodes::Leases,
     &crate::events::Events,
+    &crate::custom_kinds::Definitions,
+    &crate::pod_templates::PodTemplates,
+    &crate::pod_templates::RuntimeClasses,
+    &crate::quotas::LimitRanges,
+    &crate::quotas::ResourceQuotas,
 ];
 
 pub(crate) fn kind(plural: &str) -> Option<&'static dyn Kind> {
+    if crate::custom::is_custom(plural) {
+        return Some(&crate::custom_kinds::Objects);
+    }
     KINDS.iter().copied().find(|kind| kind.resource() == plural)
 }

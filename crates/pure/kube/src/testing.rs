@@ -8,7 +8,7 @@ use skep_access::kubernetes::User;
 use skep_access::{Caller, Denied, Facts, Intent, admit};
 use skep_control::{Ctx, Dirty, IdSource, SeededIds, membership, tick};
 use skep_kubeapi::patch::PatchType;
-use skep_kubeapi::{Status, catalog, decode};
+use skep_kubeapi::{Status, decode};
 use skep_model::access::Role;
 use skep_model::assignment::TaskReport;
 use skep_model::node::{self, Availability, NodeDescription};
@@ -16,6 +16,8 @@ use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ClusterId, NodeId, Timestamp, cluster};
 use skep_store::{Batch, Change, Format, Store, View};
 
+use crate::changes::{self, ChangeLog};
+use crate::custom;
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::read;
@@ -26,6 +28,7 @@ const START: Timestamp = Timestamp::from_secs(1_800_000_000);
 /// It has the nodes `node1` to `node3`, of which the first is a manager.
 pub(crate) struct Cluster {
     store: Store,
+    pub(crate) log: ChangeLog,
     ids: SeededIds,
     pub(crate) now: Timestamp,
     /// The sender of the next requests: at first an admin.
@@ -41,7 +44,14 @@ pub(crate) fn yaml(text: &str) -> Value {
 impl Cluster {
     pub(crate) fn new() -> Self {
         let user = User::Person { name: "tester".into(), role: Role::Admin };
-        let mut swarm = Self { store: Store::new(), ids: SeededIds(1), now: START, user, warnings: Vec::new() };
+        let mut swarm = Self {
+            store: Store::new(),
+            log: ChangeLog::default(),
+            ids: SeededIds(1),
+            now: START,
+            user,
+            warnings: Vec::new(),
+        };
         let founding = membership::found(cluster::Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
         let first = Batch::new(START, [founding, vec![Change::Migrate]].concat()).needing(Format::NEWEST);
         swarm.store.apply(1, 1, &first).unwrap();
@@ -86,7 +96,17 @@ impl Cluster {
 
     #[track_caller]
     pub(crate) fn commit(&mut self, changes: Vec<Change>) {
-        self.store.apply(self.view().index() + 1, 1, &Batch::new(self.now, changes)).unwrap();
+        self.store_batch(&Batch::new(self.now, changes)).unwrap();
+    }
+
+    fn store_batch(&mut self, batch: &Batch) -> Result<(), skep_store::Refused> {
+        let index = self.view().index();
+        let events = self.store.apply(index + 1, 1, batch)?;
+        self.log.record(self.view(), Some(events.into()), self.now.since(START));
+        if std::env::var_os("CHECK_CHANGES").is_some() {
+            changes::assert_complete(&self.log, index);
+        }
+        Ok(())
     }
 
     /// Does what the leader does once all managers run this release.
@@ -116,7 +136,7 @@ impl Cluster {
             }
         };
         if !batch.changes.is_empty() {
-            self.store.apply(self.view().index() + 1, 1, &batch).map_err(Denied::Store)?;
+            self.store_batch(&batch).map_err(Denied::Store)?;
         }
         Ok(())
     }
@@ -125,7 +145,7 @@ impl Cluster {
     pub(crate) fn request(&mut self, plural: &str, namespace: &str, name: &str, verb: Verb) -> Request {
         let (plural, subresource) = plural.split_once('/').unwrap_or((plural, ""));
         Request {
-            resource: catalog::by_plural(plural).unwrap(),
+            resource: custom::by_plural(self.view(), plural).unwrap(),
             namespace: namespace.into(),
             name: name.into(),
             subresource: subresource.into(),
@@ -158,7 +178,7 @@ impl Cluster {
     pub(crate) fn apply(&mut self, text: &str) -> Result<Value, Status> {
         let mut last = Value::Null;
         for object in text.split("\n---").filter(|part| !part.trim().is_empty()).map(yaml) {
-            let resource = catalog::by_kind(object["apiVersion"].text(), object["kind"].text()).unwrap();
+            let resource = custom::by_kind(self.view(), object["apiVersion"].text(), object["kind"].text()).unwrap();
             let namespace = object["metadata"]["namespace"].as_str().unwrap_or("default");
             let request = self.request(
                 resource.stored_as(),
@@ -181,11 +201,15 @@ impl Cluster {
     }
 
     pub(crate) fn get(&self, plural: &str, namespace: &str, name: &str) -> Result<Value, Status> {
-        read::get(self.view(), catalog::by_plural(plural).unwrap(), namespace, name)
+        read::get(self.view(), custom::by_plural(self.view(), plural).unwrap(), namespace, name)
     }
 
     pub(crate) fn list(&self, plural: &str, namespace: &str) -> Vec<Value> {
-        read::list(self.view(), catalog::by_plural(plural).unwrap(), Scope { namespace: Some(namespace), name: None })
+        read::list(
+            self.view(),
+            custom::by_plural(self.view(), plural).unwrap(),
+            Scope { namespace: Some(namespace), name: None },
+        )
     }
 
     /// Lets the leader decide and sweep once. Returns whether it changed something.

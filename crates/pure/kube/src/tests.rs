@@ -1,11 +1,14 @@
 //! Tests of what all kinds share.
 
 mod corpus;
+mod custom;
 mod deletions;
 mod fields;
 mod guards;
 mod placement;
 mod pods;
+mod quotas;
+mod reviews;
 mod roles;
 mod storage;
 mod verbs;

@@ -8,6 +8,7 @@ mod owners;
 mod removal;
 mod request;
 mod reviews;
+mod status;
 mod sweep;
 mod update;
 
@@ -31,18 +32,20 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     if let Some(object) = reviews::answer(view, request)? {
         return Ok(Outcome::new(201, object));
     }
-    let kind = registry::kind(resource.stored_as())
-        .ok_or_else(|| forbidden(resource.refusal.unwrap_or("skep does not carry out this kind")))?;
-
+    let kind = registry::kind(resource.stored_as()).ok_or_else(|| match request.verb {
+        // Helm deletes every object of a release, also one that was refused.
+        Verb::Delete(_) => Status::not_found(resource, &request.name),
+        _ => forbidden(resource.refusal.unwrap_or("skep does not carry out this kind")),
+    })?;
     let name = ObjectName::new(resource.stored_as(), &action.namespace, &request.name);
     let mut write = Write::new(view, request.now, request.random, name);
     write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
     let mut outcome = match (&request.verb, request.subresource.as_str()) {
         (Verb::Delete(options), "") => delete::delete(&mut write, kind, request, options)?,
         (Verb::Create(eviction), "eviction") => delete::evict(&mut write, kind, resource, eviction)?,
-        (_, "") => update::object(&mut write, kind, request)?,
+        (_, "" | "status") => update::object(&mut write, kind, request)?,
         (Verb::Replace(_) | Verb::Patch(..), "scale") => update::scale(&mut write, kind, request)?,
-        (_, "status") => return Err(forbidden("skep computes every status itself")),
+
         (_, other) => {
             return Err(Status::new(
                 405,
@@ -52,7 +55,11 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
         }
     };
     action.name.clone_from(&write.name.name);
+    write.status = None;
+    let name = write.name.clone();
     compile::follow_up(&mut write)?;
+    write.name = name;
+    crate::quotas::check(&write)?;
     outcome.warnings = std::mem::take(&mut write.warnings);
     outcome.intent = write.into_intent(request.user.clone(), action)?;
     Ok(outcome)

@@ -6,18 +6,20 @@ use serde_json::Value;
 use skep_access::kubernetes::{Action, User};
 use skep_access::{Intent, ObjectWrite};
 use skep_control::{IdSource, SeededIds};
-use skep_kubeapi::{Cause, Status, catalog};
+use skep_kubeapi::{Cause, Status};
 use skep_model::Timestamp;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::{Kind, Owner, Resource, ResourceKey};
 use skep_model::service::ServiceSpec;
 use skep_store::{Change, View};
 
-use crate::documents;
 use crate::json::Json;
+use crate::{custom, documents};
 
 /// Limit of a stored object's JSON. The data of a ConfigMap or Secret has a limit of its own.
 const MAX_DOCUMENT_BYTES: usize = 512 << 10;
+/// Limit of a CustomResourceDefinition, as in Kubernetes.
+const MAX_DEFINITION_BYTES: usize = 1536 << 10;
 
 pub(crate) struct Write<'a> {
     pub(crate) view: &'a View,
@@ -31,6 +33,8 @@ pub(crate) struct Write<'a> {
     /// True if an admin asks. False in the leader's chores, which may complete an operator's request.
     pub(crate) is_by_admin: bool,
     pub(crate) warnings: Vec<String>,
+    /// The status that the request stores with its object, or null for none. Without it, the stored one stays.
+    pub(crate) status: Option<Value>,
     /// The objects that this write stores, packed. `None` removes one.
     pub(crate) objects: BTreeMap<ObjectName, Option<Value>>,
     pub(crate) follow_ups: VecDeque<FollowUp>,
@@ -63,6 +67,7 @@ impl<'a> Write<'a> {
             is_in_foreground: false,
             is_by_admin: false,
             warnings: Vec::new(),
+            status: None,
             objects: BTreeMap::new(),
             follow_ups: VecDeque::new(),
             ids: SeededIds(random as u64),
@@ -77,14 +82,14 @@ impl<'a> Write<'a> {
     pub(crate) fn invalid(&self, field: impl AsRef<str>, why: impl AsRef<str>) -> Status {
         let (field, why) = (field.as_ref().to_owned(), why.as_ref());
         let cause = Cause { reason: "FieldValueInvalid", field, message: format!("Invalid value: {why}") };
-        match catalog::by_plural(&self.name.resource) {
+        match custom::by_plural(self.view, &self.name.resource) {
             Some(resource) => Status::invalid(resource, &self.name.name, vec![cause]),
             None => Status::bad_request(why),
         }
     }
 
     pub(crate) fn forbidden(&self, why: impl AsRef<str>) -> Status {
-        match catalog::by_plural(&self.name.resource) {
+        match custom::by_plural(self.view, &self.name.resource) {
             Some(resource) => Status::forbidden(resource, &self.name.name, why.as_ref()),
             None => Status::bad_request(why.as_ref()),
         }
@@ -216,10 +221,18 @@ impl<'a> Write<'a> {
 
 fn within_limits(name: &ObjectName, object: &Value) -> Result<Document, Status> {
     let document = documents::of(object);
-    if document.json.0.len() > MAX_DOCUMENT_BYTES {
+    let is_definition = name.resource == custom::DEFINITIONS;
+    let limit = if is_definition { MAX_DEFINITION_BYTES } else { MAX_DOCUMENT_BYTES };
+    if document.json.0.len() > limit {
         let has_keys = matches!(object["kind"].as_str(), Some("ConfigMap" | "Secret"));
-        let way_out = if has_keys { "split it, since it has too many keys" } else { "move its data to a ConfigMap" };
-        let text = format!("{name} is larger than {} KiB: {way_out}", MAX_DOCUMENT_BYTES >> 10);
+        let way_out = if has_keys {
+            "split it, since it has too many keys"
+        } else if is_definition {
+            "leave out its descriptions"
+        } else {
+            "move its data to a ConfigMap"
+        };
+        let text = format!("{name} is larger than {} KiB: {way_out}", limit >> 10);
         return Err(Status::new(413, "RequestEntityTooLarge", text));
     }
     documents::parse(&document).ok_or_else(|| Status::bad_request(format!("{name} is nested too deeply")))?;

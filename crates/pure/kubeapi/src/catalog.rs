@@ -1,5 +1,9 @@
 //! The kinds that the API serves. A new one also needs its line in `scripts/kubernetes/schema.py`.
 
+mod custom;
+
+pub use self::custom::{CustomKind, PrinterColumn, ScalePaths};
+
 /// One kind in one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource {
@@ -15,6 +19,8 @@ pub struct Resource {
     pub is_in_all: bool,
     /// Why no object of this kind can be made. It is listed so that a client asks the server and shows the reason.
     pub refusal: Option<&'static str>,
+    /// `None` for the kinds of [`ALL`].
+    pub custom: Option<&'static CustomKind>,
 }
 
 type GroupVersion = (&'static str, &'static str);
@@ -47,12 +53,9 @@ const SCALED: &[&str] = &["scale", "status"];
 const OF_PODS: &[&str] = &["attach", "eviction", "exec", "log", "portforward", "proxy", "status"];
 const PROXIED: &[&str] = &["proxy", "status"];
 
-const NO_OPERATORS: &str = "skep has no custom resources and runs no operators: routes, certificates, backups and \
-                            metrics are built in, and a database runs as a StatefulSet";
 const NO_ADMISSION: &str = "skep has no admission webhooks or policies: its roles decide who may run privileged pods";
 const NO_EXTENSIONS: &str = "skep has no extension servers: it serves metrics.k8s.io itself";
 const NO_DRIVERS: &str = "skep runs no CSI drivers: a claim gets one of its own volumes, or a PersistentVolume on NFS";
-const NO_QUOTAS: &str = "skep has no limits per namespace: set resources.limits on each container";
 const NO_ENTRIES: &str = "pods call other servers directly: limit that with a NetworkPolicy";
 const NO_SIDECARS: &str = "skep runs no Envoy: route with a VirtualService, and limit calls with a NetworkPolicy";
 const NO_MACHINES: &str = "skep's proxies serve only pods: reach another machine through a Service with Endpoints";
@@ -61,6 +64,9 @@ const NO_TOKENS: &str = "skep checks no JWTs: use the application, or the annota
 
 /// See [`Resource::stored_as`].
 pub const ISTIO_GATEWAYS: &str = "istiogateways";
+
+/// The group that shows events with newer names for their fields.
+pub const EVENTS_GROUP: &str = "events.k8s.io";
 
 /// The bodies of subresources.
 pub const SCALE: Resource = namespaced(AUTOSCALING_V1, "scales", "Scale");
@@ -77,6 +83,7 @@ pub static ALL: &[Resource] = &[
     namespaced(CORE, "persistentvolumeclaims", "PersistentVolumeClaim").short("pvc").with(STATUS),
     global(CORE, "persistentvolumes", "PersistentVolume").short("pv").with(STATUS),
     namespaced(CORE, "pods", "Pod").short("po").with(OF_PODS).in_all(),
+    namespaced(CORE, "podtemplates", "PodTemplate"),
     namespaced(CORE, "replicationcontrollers", "ReplicationController").short("rc").with(SCALED).in_all(),
     namespaced(CORE, "secrets", "Secret"),
     namespaced(CORE, "serviceaccounts", "ServiceAccount").short("sa").with(&["token"]),
@@ -87,6 +94,9 @@ pub static ALL: &[Resource] = &[
     namespaced(APPS, "replicasets", "ReplicaSet").short("rs").with(SCALED).in_all(),
     namespaced(APPS, "statefulsets", "StatefulSet").short("sts").with(SCALED).in_all(),
     global(AUTHENTICATION, "selfsubjectreviews", "SelfSubjectReview"),
+    global(AUTHENTICATION, "tokenreviews", "TokenReview"),
+    namespaced(AUTHORIZATION, "localsubjectaccessreviews", "LocalSubjectAccessReview"),
+    global(AUTHORIZATION, "subjectaccessreviews", "SubjectAccessReview"),
     global(AUTHORIZATION, "selfsubjectaccessreviews", "SelfSubjectAccessReview"),
     global(AUTHORIZATION, "selfsubjectrulesreviews", "SelfSubjectRulesReview"),
     namespaced(AUTOSCALING, "horizontalpodautoscalers", "HorizontalPodAutoscaler").short("hpa").with(STATUS).in_all(),
@@ -105,6 +115,8 @@ pub static ALL: &[Resource] = &[
     global(("scheduling.k8s.io", "v1"), "priorityclasses", "PriorityClass").short("pc"),
     namespaced(("coordination.k8s.io", "v1"), "leases", "Lease"),
     namespaced(("discovery.k8s.io", "v1"), "endpointslices", "EndpointSlice"),
+    namespaced((EVENTS_GROUP, "v1"), "events", "Event"),
+    global(("node.k8s.io", "v1"), "runtimeclasses", "RuntimeClass"),
     global(GATEWAY, "gatewayclasses", "GatewayClass").short("gc").with(STATUS),
     namespaced(GATEWAY, "gateways", "Gateway").short("gtw").with(STATUS),
     namespaced(GATEWAY, "httproutes", "HTTPRoute").with(STATUS),
@@ -147,8 +159,8 @@ pub static ALL: &[Resource] = &[
     namespaced(("extensions.istio.io", "v1alpha1"), "wasmplugins", "WasmPlugin").refused(NO_SIDECARS),
     global(METRICS, "nodes", "NodeMetrics"),
     namespaced(METRICS, "pods", "PodMetrics"),
-    namespaced(CORE, "limitranges", "LimitRange").short("limits").refused(NO_QUOTAS),
-    namespaced(CORE, "resourcequotas", "ResourceQuota").short("quota").refused(NO_QUOTAS),
+    namespaced(CORE, "limitranges", "LimitRange").short("limits"),
+    namespaced(CORE, "resourcequotas", "ResourceQuota").short("quota"),
     global(STORAGE, "csidrivers", "CSIDriver").refused(NO_DRIVERS),
     global(ADMISSION, "mutatingwebhookconfigurations", "MutatingWebhookConfiguration").refused(NO_ADMISSION),
     global(ADMISSION, "validatingadmissionpolicies", "ValidatingAdmissionPolicy").refused(NO_ADMISSION),
@@ -156,7 +168,7 @@ pub static ALL: &[Resource] = &[
     global(ADMISSION, "validatingwebhookconfigurations", "ValidatingWebhookConfiguration").refused(NO_ADMISSION),
     global(("apiextensions.k8s.io", "v1"), "customresourcedefinitions", "CustomResourceDefinition")
         .short("crd")
-        .refused(NO_OPERATORS),
+        .with(STATUS),
     global(("apiregistration.k8s.io", "v1"), "apiservices", "APIService").refused(NO_EXTENSIONS),
 ];
 
@@ -184,6 +196,7 @@ const fn global((group, version): GroupVersion, plural: &'static str, kind: &'st
         short_name: None,
         is_in_all: false,
         refusal: None,
+        custom: None,
     }
 }
 
@@ -199,9 +212,26 @@ impl Resource {
         }
     }
 
-    /// The plural under which its objects are stored. Two groups have `gateways`.
+    /// The plural under which its objects are stored. Two groups have `gateways`, and a custom kind adds its group.
     pub fn stored_as(&self) -> &'static str {
+        if let Some(custom) = self.custom {
+            return &custom.definition;
+        }
         if (self.group, self.plural) == (ISTIO.0, "gateways") { ISTIO_GATEWAYS } else { self.plural }
+    }
+
+    /// Empty for a custom kind, which may have the name of a built-in one and has none of its rules.
+    pub fn built_in_kind(&self) -> &'static str {
+        if self.custom.is_some() { "" } else { self.kind }
+    }
+
+    pub fn list_kind(&self) -> String {
+        self.custom.map_or_else(|| format!("{}List", self.kind), |custom| custom.list_kind.clone())
+    }
+
+    /// Whether it is a question to the server, which is not stored.
+    pub fn is_review(&self) -> bool {
+        self.built_in_kind().ends_with("Review")
     }
 
     pub fn has_subresource(&self, name: &str) -> bool {

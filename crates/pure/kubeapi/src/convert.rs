@@ -1,4 +1,4 @@
-//! Converts between the version in which a kind is stored and its others. Only autoscalers differ in their fields.
+//! Converts between the version in which a kind is stored and its others. Autoscalers and events differ in fields.
 
 use serde_json::{Value, json};
 
@@ -6,12 +6,29 @@ use crate::catalog::{self, Resource};
 
 const TARGET: &str = "targetCPUUtilizationPercentage";
 
+/// The names of an event's fields as it is stored, and in the newer group.
+const EVENT_FIELDS: [(&str, &str); 7] = [
+    ("count", "deprecatedCount"),
+    ("firstTimestamp", "deprecatedFirstTimestamp"),
+    ("involvedObject", "regarding"),
+    ("lastTimestamp", "deprecatedLastTimestamp"),
+    ("message", "note"),
+    ("reportingComponent", "reportingController"),
+    ("source", "deprecatedSource"),
+];
+
+fn rename(object: &mut Value, from: &str, to: &str) {
+    if let Some(value) = object.as_object_mut().and_then(|members| members.shift_remove(from)) {
+        object[to] = value;
+    }
+}
+
 pub(crate) fn cpu_metrics(percent: &Value) -> Value {
     json!([{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": percent}}}])
 }
 
 fn is_old_autoscaler(resource: &Resource) -> bool {
-    resource.kind == "HorizontalPodAutoscaler" && resource.version == "v1"
+    resource.built_in_kind() == "HorizontalPodAutoscaler" && resource.version == "v1"
 }
 
 fn take(object: &mut Value, part: &str, key: &str) -> Option<Value> {
@@ -20,6 +37,9 @@ fn take(object: &mut Value, part: &str, key: &str) -> Option<Value> {
 
 pub fn to_stored(resource: &Resource, object: &mut Value) {
     object["apiVersion"] = catalog::by_plural(resource.stored_as()).unwrap_or(resource).api_version().into();
+    if resource.group == catalog::EVENTS_GROUP {
+        EVENT_FIELDS.iter().for_each(|(stored, newer)| rename(object, newer, stored));
+    }
     if is_old_autoscaler(resource)
         && let Some(percent) = take(object, "spec", TARGET)
     {
@@ -29,6 +49,9 @@ pub fn to_stored(resource: &Resource, object: &mut Value) {
 
 pub fn from_stored(resource: &Resource, object: &mut Value) {
     object["apiVersion"] = resource.api_version().into();
+    if resource.group == catalog::EVENTS_GROUP {
+        EVENT_FIELDS.iter().for_each(|(stored, newer)| rename(object, stored, newer));
+    }
     if !is_old_autoscaler(resource) {
         return;
     }

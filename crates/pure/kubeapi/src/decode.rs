@@ -1,6 +1,7 @@
 //! Turns the body of a request into an object whose fields have the right types.
 
 mod conform;
+mod definitions;
 mod protobuf;
 mod times;
 mod wire;

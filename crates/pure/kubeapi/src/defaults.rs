@@ -16,6 +16,10 @@ const AFFINITY_SECONDS: u32 = 3 * 3600;
 
 pub fn apply(resource: &Resource, object: &mut Value) {
     match resource.kind {
+        _ if resource.custom.is_some() => {}
+        "CustomResourceDefinition" => of_definition(object),
+        "PodTemplate" => each(object, "template.spec", &pods::of_template),
+        "LimitRange" => each(object, "spec.limits", &of_limit),
         "Pod" => each(object, "spec", &pods::of_pod),
         "Service" => {
             fill(object, "spec.type", "ClusterIP");
@@ -92,4 +96,31 @@ fn of_network_policy(policy: &mut Value) {
     let has_egress = policy["spec"]["egress"].get(0).is_some();
     fill(policy, "spec.policyTypes", if has_egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
     each(policy, "spec.ingress|egress.ports", &|port| fill(port, "protocol", "TCP"));
+}
+
+/// The table does not describe this kind, so its fields may have any type here.
+fn of_definition(definition: &mut Value) {
+    let Some(kind) = definition["spec"]["names"]["kind"].as_str().map(str::to_owned) else { return };
+    let spec = &mut definition["spec"];
+    fill(spec, "names.singular", kind.to_lowercase());
+    fill(spec, "names.listKind", format!("{kind}List"));
+    fill(spec, "conversion", json!({"strategy": "None"}));
+    let versions = spec.get_mut("versions").and_then(Value::as_array_mut).into_iter().flatten();
+    for version in versions.filter(|version| version.is_object()) {
+        fill(version, "served", false);
+        fill(version, "storage", false);
+    }
+}
+
+fn of_limit(limit: &mut Value) {
+    if limit["type"] != "Container" {
+        return;
+    }
+    for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
+        for (name, amount) in limit.get(from).and_then(Value::as_object).cloned().unwrap_or_default() {
+            if limit[to][&name].is_null() {
+                limit[to][name] = amount;
+            }
+        }
+    }
 }

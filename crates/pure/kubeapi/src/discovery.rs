@@ -1,6 +1,9 @@
 //! The documents from which clients learn what the server has.
 
+mod custom_schemas;
 mod openapi;
+
+use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
@@ -10,25 +13,49 @@ use crate::catalog::{self, Resource};
 pub const GIT_VERSION: &str = "v1.34.0+skep";
 const JSON: &str = "application/json";
 
+/// The served versions of the custom kinds.
+pub struct CustomKinds<'a> {
+    pub resources: Vec<&'static Resource>,
+    /// Finds the OpenAPI schema of one of them, with its descriptions.
+    pub schema_of: &'a dyn Fn(&Resource) -> Value,
+}
+
 /// The content type and the body, or `None` if the path is no such document.
-pub fn answer(path: &str) -> Option<(&'static str, Vec<u8>)> {
+pub fn answer(path: &str, accept: &str, custom: CustomKinds<'_>) -> Option<(&'static str, Vec<u8>)> {
+    let CustomKinds { mut resources, schema_of } = custom;
+    resources.sort_by_key(|resource| (resource.group, Reverse(maturity(resource.version))));
+    let all = Vec::from_iter(catalog::ALL.iter().chain(resources.iter().copied()));
     let segments = Vec::from_iter(path.trim_matches('/').split('/'));
     let text = match segments.as_slice() {
         ["version"] => version().to_string(),
         ["api"] => json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}).to_string(),
-        ["apis"] => groups().to_string(),
-        ["apis", name] => group(name)?.to_string(),
+        ["apis"] => groups(&all).to_string(),
+        ["apis", name] => group(&all, name)?.to_string(),
+        ["openapi", "v2"] if !accept.contains("protobuf") => {
+            custom_schemas::version_2(&resources, GIT_VERSION, schema_of).to_string()
+        }
         ["openapi", "v2"] => return Some(("application/octet-stream", openapi::EMPTY_V2.to_vec())),
-        ["openapi", "v3"] => openapi::index().to_string(),
-        ["openapi", "v3", root @ ..] => openapi::document(&resources_at(root), GIT_VERSION)?,
-        root => resource_list(&resources_at(root))?.to_string(),
+        ["openapi", "v3"] => openapi::index(&all).to_string(),
+        ["openapi", "v3", root @ ..] => openapi::document(&resources_at(&all, root), GIT_VERSION, schema_of)?,
+        root => resource_list(&resources_at(&all, root))?.to_string(),
     };
     Some((JSON, text.into_bytes()))
 }
 
-fn resources_at(root: &[&str]) -> Vec<&'static Resource> {
+/// Orders versions as Kubernetes prefers them: `v2`, `v1`, `v1beta2`, `v1beta1`, `v2alpha1`, and then any other.
+fn maturity(version: &str) -> Option<(u8, u32, u32)> {
+    let numbers = version.strip_prefix('v')?;
+    let (stage, (major, minor)) = match (numbers.split_once("alpha"), numbers.split_once("beta")) {
+        (Some(alpha), _) => (0, alpha),
+        (_, Some(beta)) => (1, beta),
+        (None, None) => (2, (numbers, "0")),
+    };
+    Some((stage, major.parse().ok()?, minor.parse().ok()?))
+}
+
+fn resources_at(all: &[&'static Resource], root: &[&str]) -> Vec<&'static Resource> {
     let root = root.join("/");
-    catalog::ALL.iter().filter(|resource| openapi::root(resource) == root).collect()
+    all.iter().copied().filter(|resource| openapi::root(resource) == root).collect()
 }
 
 /// Generated clients demand every field.
@@ -58,14 +85,14 @@ fn distinct(names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
     distinct
 }
 
-fn groups() -> Value {
-    let names = distinct(catalog::ALL.iter().map(|resource| resource.group));
-    let groups = Vec::from_iter(names.into_iter().filter_map(group));
+fn groups(all: &[&Resource]) -> Value {
+    let names = distinct(all.iter().map(|resource| resource.group));
+    let groups = Vec::from_iter(names.into_iter().filter_map(|name| group(all, name)));
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-fn group(name: &str) -> Option<Value> {
-    let resources = catalog::ALL.iter().filter(|resource| resource.group == name);
+fn group(all: &[&Resource], name: &str) -> Option<Value> {
+    let resources = all.iter().copied().filter(|resource| resource.group == name);
     let entry = |version| json!({"groupVersion": format!("{name}/{version}"), "version": version});
     let versions = Vec::from_iter(distinct(resources.map(|resource| resource.version)).into_iter().map(entry));
     let preferred = versions.first()?;
@@ -94,6 +121,11 @@ fn resource_entry(resource: &Resource) -> Value {
     });
     if let Some(name) = resource.short_name {
         entry["shortNames"] = json!([name]);
+    }
+    if let Some(custom) = resource.custom {
+        entry["singularName"] = json!(custom.singular);
+        entry["shortNames"] = json!(custom.short_names);
+        entry["categories"] = json!(custom.categories);
     }
     if resource.is_in_all {
         entry["categories"] = json!(["all"]);

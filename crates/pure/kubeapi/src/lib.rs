@@ -4,6 +4,7 @@
 
 pub mod catalog;
 pub mod convert;
+pub mod custom;
 pub mod decode;
 pub mod defaults;
 pub mod discovery;

@@ -99,9 +99,9 @@ pub fn record_update(resource: &Resource, live: Option<&Value>, new: &mut Value,
         owners = owners::read(live);
     }
     let difference = changes(resource, live, new);
-    // An object without owners gets none until its next apply. A subresource counts as an object of its own.
+    // An object without owners gets none until its next apply. A Scale counts as an object of its own.
     let is_concerned =
-        |owner: &Owner| manager.subresource.is_empty() || !owner.fields.intersection(&difference.changed).is_empty();
+        |owner: &Owner| manager.subresource != "scale" || !owner.fields.intersection(&difference.changed).is_empty();
     if live.is_none() || owners.iter().any(is_concerned) {
         disown(&mut owners, &difference);
         let mut updater = manager.owning(resource, Operation::Update, difference.changed);

@@ -41,6 +41,13 @@ pub fn apply(resource: &Resource, patch_type: PatchType, live: &Value, patch: &V
     match (patch_type, &mut object, patch) {
         (PatchType::Json, object, _) => operations::apply(object, patch)?,
         (PatchType::Merge, object, Value::Object(_)) => json_patch::merge(object, patch),
+        (PatchType::Strategic, ..) if resource.custom.is_some() => {
+            return Err(Status::new(
+                415,
+                "UnsupportedMediaType",
+                "a custom resource takes no strategic patch: use --type merge",
+            ));
+        }
         (PatchType::Strategic, Value::Object(object), Value::Object(patch)) => {
             strategic::merge_map(Some(schema::of(resource)), object, patch)?;
         }

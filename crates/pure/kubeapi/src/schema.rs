@@ -1,9 +1,11 @@
 //! The fields of every kind: their types, how they merge, and their numbers in protobuf.
 
+mod open;
 pub(crate) mod table;
 
 use serde_json::Value;
 
+pub(crate) use self::open::merge_rules;
 pub use self::table::ListType;
 use self::table::{Field, Shape, TABLE, Type};
 use crate::catalog::Resource;
@@ -13,7 +15,10 @@ use crate::catalog::Resource;
 pub struct Schema(&'static Type);
 
 pub fn of(resource: &Resource) -> Schema {
-    of_kind(&resource.api_version(), resource.kind).unwrap_or_else(|| Schema::at(table::ANYTHING))
+    match resource.custom {
+        Some(custom) => Schema(open::of_rules(&custom.merge_rules)),
+        None => of_kind(&resource.api_version(), resource.kind).unwrap_or_else(|| Schema(&open::OBJECT)),
+    }
 }
 
 pub(crate) fn of_kind(api_version: &str, kind: &str) -> Option<Schema> {
@@ -27,8 +32,13 @@ impl Schema {
         Self(&TABLE.types[index])
     }
 
+    /// Whether the table lacks this type, so that it takes any member.
+    pub fn is_open(self) -> bool {
+        self.0.shape == Shape::Open
+    }
+
     pub fn field(self, name: &str) -> Option<Self> {
-        self.declaration(name).map(Field::schema)
+        self.declaration(name).map(Field::schema).or_else(|| self.is_open().then(|| self.element()))
     }
 
     /// Empty unless it is a struct.
@@ -38,12 +48,12 @@ impl Schema {
 
     /// The type of a list's items.
     pub fn items(self) -> Option<Self> {
-        (self.0.shape == Shape::List).then(|| self.element())
+        matches!(self.0.shape, Shape::List | Shape::Open).then(|| self.element())
     }
 
     /// The type of a map's values.
     pub fn values(self) -> Option<Self> {
-        (self.0.shape == Shape::Map).then(|| self.element())
+        matches!(self.0.shape, Shape::Map | Shape::Open).then(|| self.element())
     }
 
     /// The field by which a strategic patch finds an item of this list.
@@ -86,7 +96,7 @@ impl Schema {
 
     /// The type of a list's items or of a map's values.
     pub(crate) fn element(self) -> Self {
-        Self::at(self.0.element)
+        if self.is_open() { Self(self.0.own_element.unwrap_or(&open::VALUE)) } else { Self::at(self.0.element) }
     }
 
     pub(crate) fn declarations(self) -> &'static [Field] {
@@ -100,6 +110,6 @@ impl Schema {
 
 impl Field {
     pub(crate) fn schema(&self) -> Schema {
-        Schema::at(self.type_index)
+        self.own_type.map_or_else(|| Schema::at(self.type_index), Schema)
     }
 }

@@ -2,6 +2,7 @@
 
 mod containers;
 mod data;
+mod definitions;
 mod field;
 mod metadata;
 mod names;
@@ -25,8 +26,8 @@ pub fn object(resource: &Resource, object: &Value, old: Option<&Value>) -> Vec<C
     let causes = RefCell::default();
     let root = Field::root(object, old, &causes);
     let spec = root.at("spec");
-    metadata::check(resource.kind, &root.at("metadata"));
-    match resource.kind {
+    metadata::check(resource.built_in_kind(), &root.at("metadata"));
+    match resource.built_in_kind() {
         "Pod" => pods::pod(&spec),
         "Deployment" => workloads::deployment(&spec),
         "StatefulSet" => workloads::stateful_set(&spec),
@@ -48,6 +49,7 @@ pub fn object(resource: &Resource, object: &Value, old: Option<&Value>) -> Vec<C
         "Service" => network::service(&spec),
         "Ingress" => network::ingress(&spec),
         "NetworkPolicy" => network::policy(&spec),
+        "CustomResourceDefinition" => definitions::definition(&root),
         "ConfigMap" => data::entries(&root),
         "Secret" => data::secret(&root),
         "PersistentVolumeClaim" => data::claim(&spec),

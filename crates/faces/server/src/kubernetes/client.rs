@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
-use skep_access::kubernetes::{Action, User, account_of_token, authorize};
+use skep_access::kubernetes::{Action, User, authorize, user_of_token};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_model::access::Role;
@@ -16,7 +16,7 @@ use skep_store::View;
 
 use super::answer::{Result, status_of};
 use super::face::Face;
-use crate::auth::token;
+
 use crate::extract::header;
 use crate::gate;
 use crate::quota::Ticket;
@@ -37,13 +37,6 @@ pub(super) struct Client {
     expires_at: Option<Timestamp>,
 }
 
-fn user_of(view: &View, text: &str) -> Option<(User, Option<Timestamp>)> {
-    match token::find(view, text, now()) {
-        Some((name, token)) => Some((User::Person { name: name.to_owned(), role: token.role }, token.expires_at)),
-        None => Some((account_of_token(view, text, now())?, None)),
-    }
-}
-
 impl Client {
     pub(super) fn identify(face: &Face, view: &View, headers: &HeaderMap, peer: IpAddr) -> Result<Self> {
         let credential = header(headers, "authorization").split_once(' ');
@@ -51,7 +44,7 @@ impl Client {
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map_or("", |(_, token)| token.trim());
         let (user, expires_at) =
-            user_of(view, token).ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
+            user_of_token(view, token, now()).ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
         let label = match &user {
             User::Person { name, .. } => format!("token {name}"),
             User::Account { .. } => user.name(),
@@ -66,7 +59,7 @@ impl Client {
     }
 
     pub(super) fn is_current(&self, view: &View) -> bool {
-        user_of(view, &self.token).is_some_and(|(user, _)| user == self.user)
+        user_of_token(view, &self.token, now()).is_some_and(|(user, _)| user == self.user)
     }
 
     pub(super) fn limit_audit_rate(&self, line: &str) -> Result<()> {

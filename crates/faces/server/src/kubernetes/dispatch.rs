@@ -15,7 +15,7 @@ use skep_kube::serving::query::Query;
 use skep_kube::serving::shape::Shape;
 use skep_kube::serving::target::{Operation, Target, unknown_path, wrong_method};
 use skep_kube::serving::{metrics, scrapes};
-use skep_kubeapi::{Status, discovery};
+use skep_kubeapi::Status;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::Result;
@@ -53,8 +53,12 @@ pub(super) async fn answer(
         return Ok(crate::metrics::response(scrapes::of_api(&own)));
     }
     let query = Query(Params::of(request.uri()).0);
-    let Some(target) = Target::parse(request.method().as_str(), &path, &query)? else {
-        return if request.method() == Method::GET { discover(&face, path).await } else { Err(wrong_method()) };
+    let Some(target) = Target::parse(&view, request.method().as_str(), &path, &query)? else {
+        return if request.method() == Method::GET {
+            discover(&face, path, header(request.headers(), "accept").to_owned()).await
+        } else {
+            Err(wrong_method())
+        };
     };
     if request.headers().keys().any(|name| name.as_str().starts_with("impersonate-")) {
         let text = "skep does not impersonate: use a token from `skep kubeconfig --role` or `kubectl create token`";
@@ -65,13 +69,16 @@ pub(super) async fn answer(
         Status::forbidden(target.resource, &target.name, &reason)
     })?;
     let shape = Shape::negotiate(header(request.headers(), "accept"), &query);
+    if target.resource.is_review() && matches!(shape, Ok(Shape::Table(_))) {
+        return Err(Status::new(406, "NotAcceptable", "a review cannot be shown as a table"));
+    }
     let is_metrics = target.resource.group == metrics::GROUP;
     let outlet = Outlet::of(&face.state, target.operation, &mut request)?;
     let handled = match target.operation {
         Operation::Get | Operation::List if is_metrics => reads::usage(&face, target).boxed(),
         _ if is_metrics => return Err(wrong_method()),
         Operation::Get | Operation::List => reads::objects(&face, client, target, &query, shape?).boxed(),
-        Operation::Watch => return Ok(outlet.send(watches::start(face, client, target, &query, shape?)?)),
+        Operation::Watch => watches::start(face.clone(), client, target, &query, shape?).boxed(),
         Operation::Proxy(_) => proxy::serve(&face, client, target, request).boxed(),
         Operation::Log | Operation::Connect => containers::reach(&face, client, target, &query, request).boxed(),
         Operation::Create | Operation::Update | Operation::Patch | Operation::Delete | Operation::DeleteCollection => {
@@ -100,9 +107,11 @@ fn move_websocket_token(headers: &mut HeaderMap) {
     }
 }
 
-async fn discover(face: &Face, path: String) -> Result<Response> {
+async fn discover(face: &Face, path: String, accept: String) -> Result<Response> {
+    let view = face.view()?;
     let answer = move || {
-        let (content_type, bytes) = discovery::answer(path.trim_end_matches('/')).ok_or_else(unknown_path)?;
+        let (content_type, bytes) =
+            skep_kube::discover(&view, path.trim_end_matches('/'), &accept).ok_or_else(unknown_path)?;
         Ok(([("content-type", content_type)], bytes).into_response())
     };
     face.compute(answer).await

@@ -1,23 +1,23 @@
 //! The state that requests share. It exists only while the port is open.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use skep_kube::serving::history::{History, expired};
+use skep_kube::changes::{ChangeLog, expired};
 use skep_kubeapi::Status;
-use skep_node::Node;
+use skep_node::{Node, Recorder};
 use skep_os::clock::monotonic;
-use skep_os::locked;
-use skep_store::View;
+
+use skep_store::{Event, View};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{Result, status_of};
-use super::feeds::Feeds;
+
 use crate::quota::Quota;
 use crate::state::ServerState;
 
-/// Limit of lists and snapshots that are computed at once, because each holds all its objects in memory.
+/// Limit of lists and changes that are computed at once, because each holds all its objects in memory.
 const PARALLEL_COMPUTATIONS: usize = 4;
 /// Time that this manager gets to reach an index that the leader or another manager has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,8 +25,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Face {
     pub(super) state: ServerState,
     pub(super) quota: Quota,
-    pub(super) history: Mutex<History>,
-    pub(super) feeds: Feeds,
+    pub(super) changes: Arc<ChangeLog>,
     /// Held from a decision to its write. The door refuses a write that another has overtaken.
     pub(super) turn_to_write: tokio::sync::Mutex<()>,
     /// Ends all connections and streams.
@@ -34,13 +33,18 @@ pub(super) struct Face {
     computations: Arc<Semaphore>,
 }
 
+impl Recorder for Face {
+    fn record(&self, view: &View, events: Option<Arc<[Event]>>) {
+        self.changes.record(view, events, monotonic());
+    }
+}
+
 impl Face {
     pub(super) fn new(state: ServerState, quota: Quota) -> Self {
         Self {
             state,
             quota,
-            history: Mutex::default(),
-            feeds: Feeds::default(),
+            changes: Arc::default(),
             turn_to_write: tokio::sync::Mutex::default(),
             closed: CancellationToken::new(),
             computations: Arc::new(Semaphore::new(PARALLEL_COMPUTATIONS)),
@@ -51,17 +55,15 @@ impl Face {
         self.state.node()
     }
 
-    /// Returns the newest View, and keeps it, so that a watch can begin at every version that a client has read.
     pub(super) fn view(&self) -> Result<View> {
-        let view = self.node().view().map_err(status_of)?;
-        locked(&self.history).remember(&view, monotonic());
-        Ok(view)
+        self.node().view().map_err(status_of)
     }
 
-    /// Whether the log has gone back, as when a backup is restored. The kept Views are then of another history.
-    pub(super) fn is_rewound(&self) -> bool {
-        let seen = locked(&self.history).newest_index();
-        self.node().view().is_ok_and(|view| view.index() < seen)
+    /// Keeps the log of changes fed and short. Returns false if it cannot go on, as after a backup was restored.
+    pub(super) fn follow_changes(self: &Arc<Self>) -> bool {
+        let recorder: Arc<dyn Recorder> = self.clone();
+        self.changes.trim(monotonic());
+        self.node().record_views(&recorder).is_ok() && !self.changes.is_rewound()
     }
 
     /// Returns the newest View once it has this index of the log.
@@ -81,7 +83,7 @@ impl Face {
 
     pub(super) async fn view_at(&self, index: u64) -> Result<View> {
         let newest = self.view_from(index).await?;
-        if newest.index() == index { Ok(newest) } else { locked(&self.history).at(index) }
+        if newest.index() == index { Ok(newest) } else { self.changes.view_at(index) }
     }
 
     /// Like [`off_thread`], but waits while too much else is computed.

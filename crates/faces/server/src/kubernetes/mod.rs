@@ -17,7 +17,6 @@ mod connection;
 mod containers;
 mod dispatch;
 mod face;
-mod feeds;
 mod host_line;
 mod kubelet;
 pub(crate) mod on_host;

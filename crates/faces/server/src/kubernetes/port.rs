@@ -17,7 +17,7 @@ use super::{connection, sweeper};
 use crate::quota::Quota;
 use crate::state::ServerState;
 
-/// Period in which an open port drops old Views and checks its certificate, also if nothing changes.
+/// Period in which an open port drops old changes and checks its certificate, also if nothing changes.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
 
@@ -43,7 +43,7 @@ pub(crate) async fn run(state: ServerState, quota: Quota) {
     loop {
         let wanted = wanted(state.node());
         let kept = open.take().filter(|open| wanted.as_ref().is_some_and(|(number, _)| *number == open.number));
-        let kept = kept.filter(|open| !open.face.is_rewound());
+        let kept = kept.filter(|open| open.face.follow_changes());
         let outcome = match wanted {
             Some((number, basis)) => Some(Box::pin(reconcile(&state, &quota, kept, number, basis)).await),
             None => None,
@@ -91,6 +91,7 @@ async fn reconcile(
             let listeners = listen(number).await.map_err(|error| format!("cannot listen on port {number}: {error}"))?;
             let tls = watch::Sender::new(issue(&basis)?);
             let face = Arc::new(Face::new(state.clone(), quota.clone()));
+            face.follow_changes();
             for listener in listeners {
                 let accepting = connection::accept(listener, tls.subscribe(), face.clone());
                 tokio::spawn(face.closed.clone().run_until_cancelled_owned(accepting));
@@ -104,8 +105,6 @@ async fn reconcile(
         open.tls.send_replace(issue(&basis)?);
         open.basis = basis;
     }
-    // Keeps the View for watches that resume here after another manager has failed.
-    open.face.view().map_err(|status| status.to_string())?;
     Ok(open)
 }
 

@@ -49,10 +49,11 @@ pub(super) async fn objects(
         Some(index) => face.view_at(index).await?,
         None => face.view_from(asked.unwrap_or(0)).await?,
     };
+    let log = face.changes.clone();
     let read = move || {
         let answer = match target.operation {
-            Operation::Get => listing::get(&view, &target, shape, now())?,
-            _ => listing::list(&view, &target, &page, shape, now()),
+            Operation::Get => listing::get(&view, &log, &target, shape, now())?,
+            _ => listing::list(&view, &log, &target, &page, shape, now()),
         };
         let text = answer.to_string();
         drop(answer);

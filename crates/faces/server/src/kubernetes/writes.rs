@@ -9,6 +9,7 @@ use axum::response::Response;
 use http::Request;
 use http_body_util::Limited;
 use serde_json::json;
+use skep_access::Intent;
 use skep_kube::json::Json;
 use skep_kube::serving::listing;
 use skep_kube::serving::query::Query;
@@ -19,6 +20,7 @@ use skep_kubeapi::Status;
 use skep_node::{NodeError, audit};
 use skep_os::clock::now;
 use skep_store::Refused;
+use skep_store::View;
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::{self, Result, status_of};
@@ -83,11 +85,18 @@ struct Writer {
 
 impl Writer {
     async fn answer(&self, request: verbs::Request) -> Result<Response> {
-        let outcome = self.write(request).await?;
-        let view = if self.is_dry_run { None } else { Some(self.face.view()?) };
+        if let Some(index) = request.seen_index() {
+            // The client may have read on a manager that is ahead. A version that never comes is a conflict.
+            let _ = self.face.view_from(index).await;
+        }
+        let (resource, is_dry_run, log) = (request.resource, self.is_dry_run, self.face.changes.clone());
+        let (outcome, view) = self.write(request).await?;
         off_thread(move || {
-            let stored = view.map(|view| outcome.answer(&view));
-            let response = answer::json(outcome.code, stored.as_ref().unwrap_or(&outcome.object));
+            let mut object = if is_dry_run { outcome.object.clone() } else { outcome.answer(&view) };
+            if object["metadata"]["resourceVersion"].is_string() {
+                log.stamp(&view, resource, std::slice::from_mut(&mut object));
+            }
+            let response = answer::json(outcome.code, &object);
             Ok(answer::with_warnings(response, &outcome.warnings))
         })
         .await
@@ -110,19 +119,18 @@ impl Writer {
         refusal.map_or_else(|| Ok(answer::json(200, &success)), Err)
     }
 
-    async fn write(&self, mut request: verbs::Request) -> Result<Outcome> {
+    /// Also returns the View right after the write, so that a watch from the answer misses nothing.
+    async fn write(&self, mut request: verbs::Request) -> Result<(Outcome, View)> {
         let face = &self.face;
         let resource = request.resource;
         let deadline = Instant::now() + TURN_TIMEOUT;
         let busy = || Status::new(429, "TooManyRequests", "too many other writes came first: try again later");
-        let only_reads = self.is_dry_run || resource.kind.ends_with("Review");
+        let only_reads = self.is_dry_run || resource.is_review();
         let _turn = match only_reads {
             true => None,
             false => Some(timeout_at(deadline, face.turn_to_write.lock()).await.map_err(|_| busy())?),
         };
-        // A lease is renewed every few seconds, and has no line in the audit log.
-        let mut must_pay =
-            !only_reads && (resource.plural != "leases" || matches!(request.verb, verbs::Verb::Create(_)));
+        let mut must_pay = !only_reads;
         // A name that is still taken on a newer View is a real conflict.
         let mut doubts_name = true;
         let mut view = face.view()?;
@@ -133,11 +141,13 @@ impl Writer {
             let index = view.index();
             request.now = now();
             request.random = rand::random();
-            let decide = move || Ok((verbs::decide(&view, &request)?, request));
+            let seen = view.clone();
+            let decide = move || Ok((verbs::decide(&seen, &request)?, request));
             let mut outcome;
             (outcome, request) = if only_reads { face.compute(decide).await? } else { off_thread(decide).await? };
-            let Some(intent) = outcome.intent.take() else { return Ok(outcome) };
-            if std::mem::take(&mut must_pay) {
+            let Some(intent) = outcome.intent.take() else { return Ok((outcome, view)) };
+            let is_routine = matches!(&intent, Intent::WriteObjects(write) if write.is_routine());
+            if !is_routine && std::mem::take(&mut must_pay) {
                 self.client.limit_audit_rate(&self.line)?;
             }
             let caller = request.user.caller();
@@ -148,7 +158,8 @@ impl Writer {
             view = match written {
                 Ok(reply) => {
                     outcome.warnings.extend(reply.warnings);
-                    return Ok(outcome);
+                    let after = if only_reads { Some(view) } else { face.changes.view_after_write(index) };
+                    return Ok((outcome, after.map_or_else(|| face.view(), Ok)?));
                 }
                 Err(NodeError::Forbidden(why)) => return Err(Status::forbidden(resource, outcome.object.name(), &why)),
                 Err(error) if is_overtaken(&error) || (is_name_taken(&error) && std::mem::take(&mut doubts_name)) => {

@@ -62,8 +62,7 @@ pub(crate) fn write(
     let WriteCount(count) = view.only();
     admitted.batch.changes.insert(0, view.put(Resource::new(ONLY, WriteCount(count.wrapping_add(1)))));
     let action = &write.action;
-    // An application that elects a leader renews its lease every few seconds.
-    if action.resource == "leases" && matches!(action.verb.as_str(), "update" | "patch") {
+    if write.is_routine() {
         return Ok(admitted);
     }
     admitted.audit.push(AuditLine {
@@ -90,7 +89,7 @@ fn judge(operator: &Operator<'_>, write: &ObjectWrite) -> Verdict {
     if !write.privileges.is_empty() {
         return Err(format!("this needs the role admin: {}", write.privileges.join(", ")));
     }
-    if action.resource == "namespaces" {
+    if action.resource == "namespaces" && action.group.is_empty() {
         operator.has_stack(&action.name)?;
     }
     write.changes.iter().try_for_each(|change| match change {

@@ -1,7 +1,8 @@
 //! The tokens of service accounts. They are signed and not stored.
 //!
 //! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. One from `kubectl create token` is
-//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account.
+//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account. That of a Secret is
+//! `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and ends with the Secret.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -16,6 +17,7 @@ use super::user::User;
 
 const OF_POD: &str = "skep-pod";
 const OF_ACCOUNT: &str = "skep-account";
+const OF_SECRET: &str = "skep-secret";
 
 fn signer(view: &View, prefix: &str, claims: &str) -> Option<Hmac<Sha256>> {
     let AccountKey(key) = view.get::<AccountKey>(ONLY)?.spec;
@@ -47,6 +49,19 @@ pub fn requested_token(view: &View, namespace: &str, name: &str, expires_at: Tim
     sign(view, OF_ACCOUNT, &format!("{}.{uid}.{namespace}.{name}", expires_at.0))
 }
 
+/// The token for the Secret with this name and uid.
+pub fn secret_token(view: &View, secret: &ObjectName, uid: &str, account: &str) -> Option<String> {
+    sign(view, OF_SECRET, &format!("{uid}/{}/{}/{account}", secret.namespace, secret.name))
+}
+
+/// Finds the holder of any token that this API accepts, with the end of a person's token.
+pub fn user_of_token(view: &View, text: &str, now: Timestamp) -> Option<(User, Option<Timestamp>)> {
+    match crate::token::find(view, text, now) {
+        Some((name, token)) => Some((User::Person { name: name.to_owned(), role: token.role }, token.expires_at)),
+        None => Some((account_of_token(view, text, now)?, None)),
+    }
+}
+
 /// Returns `None` unless the token is valid now.
 pub fn account_of_token(view: &View, token: &str, now: Timestamp) -> Option<User> {
     let (prefix, rest) = token.split_once('.')?;
@@ -59,6 +74,12 @@ pub fn account_of_token(view: &View, token: &str, now: Timestamp) -> Option<User
         let identity = task.spec.pod.as_ref()?.identity.as_ref()?;
         return uid_of(view, &identity.namespace, &identity.account)
             .map(|_| account(&identity.namespace, &identity.account));
+    }
+    if prefix == OF_SECRET {
+        let [uid, namespace, secret, name] = Vec::from_iter(claims.splitn(4, '/'))[..] else { return None };
+        view.document(&ObjectName::new("secrets", namespace, secret))
+            .filter(|stored| stored.spec.uid == uid && !stored.spec.is_terminating)?;
+        return uid_of(view, namespace, name).map(|_| account(namespace, name));
     }
     let [expiry, uid, namespace, name] = Vec::from_iter(claims.splitn(4, '.'))[..] else { return None };
     let is_valid = now < Timestamp(expiry.parse().ok()?) && uid_of(view, namespace, name) == Some(uid);

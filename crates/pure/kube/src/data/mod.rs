@@ -11,6 +11,7 @@ use skep_model::kubernetes::ObjectName;
 use skep_model::resource::Stored;
 use skep_store::View;
 
+use crate::accounts;
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
@@ -74,8 +75,8 @@ impl Kind for Data {
         if old == Some(&*object) {
             return Ok(());
         }
-        if object["type"] == "kubernetes.io/service-account-token" {
-            return Err(write.invalid("type", "skep keeps no tokens in Secrets: use `kubectl create token`"));
+        if object["type"] == accounts::TOKEN_TYPE {
+            accounts::fill_token_secret(write, object)?;
         }
         let decoded = entries(object).map(|(list, key, value)| {
             let text = value.text();

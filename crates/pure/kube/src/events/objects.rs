@@ -31,7 +31,11 @@ pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
 }
 
 fn of_workload(view: &View, scope: Scope<'_>, service: &Service) -> Option<Vec<Value>> {
-    let workload = service.spec.workload.as_ref().filter(|workload| scope.has_namespace(&workload.object.namespace))?;
+    let workload = service
+        .spec
+        .workload
+        .as_ref()
+        .filter(|workload| scope.has(&workload.object.namespace, &workload.object.name))?;
     let record = view.get::<WorkloadProgress>(service.id.as_str())?;
     let subject = Subject::stored(view, &workload.object, record.meta.version)?;
     let mut events = Vec::new();

@@ -14,7 +14,11 @@ use crate::{meta, names};
 
 pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
     let mut events = Vec::new();
-    for task in view.tasks() {
+    let tasks = match scope.namespace.zip(scope.name) {
+        Some((namespace, name)) => Vec::from_iter(names::find_task(view, namespace, name)),
+        None => view.tasks().collect(),
+    };
+    for task in tasks {
         if let Some((namespace, name)) =
             names::pod_of(view, task).filter(|(namespace, _)| scope.has_namespace(namespace))
         {

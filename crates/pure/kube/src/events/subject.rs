@@ -19,8 +19,10 @@ pub(super) struct Subject {
     pub(super) index: u64,
 }
 
-pub(super) fn may_be_derived(name: &str) -> bool {
-    name.contains(INFIX)
+/// Takes the name of a derived event or of an object, and returns the object's.
+pub(super) fn name_in(name: &str) -> &str {
+    const HASH_DIGITS: usize = 10;
+    name.rsplit_once(INFIX).filter(|(_, hash)| hash.len() == HASH_DIGITS).map_or(name, |(object, _)| object)
 }
 
 impl Subject {
@@ -39,7 +41,7 @@ impl Subject {
     fn event(&self, severity: &str, reason: &str, at: Timestamp, message: &str) -> Value {
         let ObjectName { resource, namespace, name } = &self.object;
         let seed = format!("{} {reason} {message}", self.uid);
-        let own_name = format!("{name:.200}{INFIX}{}", short_hash(&seed));
+        let own_name = format!("{name}{INFIX}{}", short_hash(&seed));
         let mut event = meta::derived(super::EVENTS, namespace, &own_name, &seed, at, self.index);
         let resource = catalog::by_plural(resource);
         event["involvedObject"] = json!({
@@ -52,7 +54,13 @@ impl Subject {
         event["type"] = severity.into();
         event["reason"] = reason.into();
         event["message"] = message.into();
-        event["source"] = json!({"component": "skep"});
+        // Tools select events by the parts of Kubernetes that report them.
+        let component = match (self.object.resource.as_str(), reason) {
+            ("pods", "Scheduled" | "FailedScheduling") => "default-scheduler",
+            ("pods", _) => "kubelet",
+            _ => "skep",
+        };
+        event["source"] = json!({"component": component});
         event["firstTimestamp"] = meta::time(at).into();
         event["lastTimestamp"] = meta::time(at).into();
         event["count"] = 1.into();

@@ -2,11 +2,10 @@
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status};
-use skep_model::Labels;
 use skep_model::selector::{LabelRequirement, LabelTest, Selector};
 
 use super::query::Query;
-use crate::json::Json;
+use crate::selectable::{Selectable, selectable_fields};
 
 const MAX_SELECTOR_BYTES: usize = 16 << 10;
 
@@ -40,57 +39,6 @@ impl Filter {
 
     pub(super) fn matches(&self, object: &Selectable) -> bool {
         self.labels.matches(&object.labels) && self.fields.matches(&object.fields)
-    }
-}
-
-/// The parts of an object that selectors read.
-pub(super) struct Selectable {
-    labels: Labels,
-    fields: Labels,
-}
-
-impl Selectable {
-    pub(super) fn of(resource: &Resource, object: &Value) -> Self {
-        let fields = selectable_fields(resource).map(|field| (field.to_owned(), field_value(object, field)));
-        Self { labels: object["metadata"]["labels"].text_map(), fields: fields.collect() }
-    }
-}
-
-fn selectable_fields(resource: &Resource) -> impl Iterator<Item = &'static str> + use<> {
-    let own = match (resource.group, resource.plural) {
-        ("", "pods") => {
-            "spec.nodeName spec.restartPolicy spec.schedulerName spec.serviceAccountName spec.hostNetwork \
-             status.phase status.podIP status.nominatedNodeName"
-        }
-        ("", "events") => {
-            "involvedObject.kind involvedObject.namespace involvedObject.name involvedObject.uid \
-             involvedObject.apiVersion involvedObject.resourceVersion involvedObject.fieldPath reason \
-             reportingComponent source type"
-        }
-        (_, "events") => "regarding.kind regarding.namespace regarding.name regarding.uid reason type",
-        ("", "nodes") => "spec.unschedulable",
-        (_, "secrets") => "type",
-        (_, "services") => "spec.clusterIP spec.type",
-        (_, "namespaces") => "status.phase",
-        (_, "replicasets" | "replicationcontrollers") => "status.replicas",
-        (_, "jobs") => "status.successful",
-        _ => "",
-    };
-    ["metadata.name", "metadata.namespace"].into_iter().chain(own.split_whitespace())
-}
-
-fn field_value(object: &Value, field: &str) -> String {
-    let (path, default) = match field {
-        "source" => ("source.component", ""),
-        "status.successful" => ("status.succeeded", "0"),
-        "status.replicas" => (field, "0"),
-        "spec.hostNetwork" | "spec.unschedulable" => (field, "false"),
-        _ => (field, ""),
-    };
-    match path.split('.').fold(object, |value, key| &value[key]) {
-        Value::Null => default.to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
     }
 }
 

@@ -11,6 +11,7 @@ use skep_store::View;
 use super::query::Query;
 use super::shape::Shape;
 use super::target::Target;
+use crate::changes::ChangeLog;
 use crate::json::Json;
 use crate::read;
 use crate::scale::scale_of;
@@ -55,9 +56,14 @@ impl Page {
     }
 }
 
-pub fn get(view: &View, target: &Target, shape: Shape, now: Timestamp) -> Result<Value, Status> {
-    let object = read::get(view, target.resource, &target.namespace, &target.name)?;
-    Ok(if target.subresource == "scale" { scale_of(&object) } else { shape.one(target.resource, object, now) })
+pub fn get(view: &View, log: &ChangeLog, target: &Target, shape: Shape, now: Timestamp) -> Result<Value, Status> {
+    let mut object = read::get(view, target.resource, &target.namespace, &target.name)?;
+    log.stamp(view, target.resource, std::slice::from_mut(&mut object));
+    Ok(if target.subresource == "scale" {
+        scale_of(target.resource, &object)
+    } else {
+        shape.one(target.resource, object, now)
+    })
 }
 
 /// Returns the objects that pass the target's selectors, by namespace and name.
@@ -67,13 +73,14 @@ pub fn selected(view: &View, target: &Target) -> Vec<Value> {
     objects
 }
 
-pub fn list(view: &View, target: &Target, page: &Page, shape: Shape, now: Timestamp) -> Value {
+pub fn list(view: &View, log: &ChangeLog, target: &Target, page: &Page, shape: Shape, now: Timestamp) -> Value {
     let mut objects = selected(view, target);
     if let Some(after) = &page.after {
         objects.retain(|object| (object.namespace(), object.name()) > (after.namespace.as_str(), after.name.as_str()));
     }
     let remaining = page.limit.map_or(0, |limit| objects.len().saturating_sub(limit));
     objects.truncate(objects.len() - remaining);
+    log.stamp(view, target.resource, &mut objects);
     let mut metadata = json!({"resourceVersion": complete_version(view.index())});
     if let Some(last) = objects.last().filter(|_| remaining > 0) {
         let position = Position { index: view.index(), namespace: last.namespace().into(), name: last.name().into() };

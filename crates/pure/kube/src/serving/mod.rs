@@ -5,7 +5,6 @@
 pub mod channels;
 pub mod containers;
 pub mod filter;
-pub mod history;
 pub mod kubelet;
 pub mod links;
 pub mod listing;

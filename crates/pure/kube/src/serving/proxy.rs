@@ -181,7 +181,7 @@ mod tests {
     use crate::testing::Cluster;
 
     fn target(path: &str) -> Target {
-        Target::parse("GET", path, &Query::default()).unwrap().unwrap()
+        Target::parse(&Default::default(), "GET", path, &Query::default()).unwrap().unwrap()
     }
 
     #[test]

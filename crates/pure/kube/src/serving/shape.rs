@@ -1,6 +1,8 @@
 //! The forms in which a client can ask for objects: whole, as metadata, or as the rows of a table.
 
 use serde_json::{Value, json};
+use skep_kubeapi::catalog::PrinterColumn;
+use skep_kubeapi::custom::json_path;
 use skep_kubeapi::{Resource, Status};
 use skep_model::Timestamp;
 
@@ -70,7 +72,7 @@ impl Shape {
         let mut list;
         match self {
             Self::Whole => {
-                list = head(&format!("{}List", resource.kind), &resource.api_version());
+                list = head(&resource.list_kind(), &resource.api_version());
                 list["items"] = Value::Array(objects);
             }
             Self::Metadata => {
@@ -80,8 +82,13 @@ impl Shape {
             Self::Table(row_object) => {
                 let columns = columns(resource);
                 list = head("Table", META_VERSION);
-                list["columnDefinitions"] = columns.iter().map(|column| definition(column)).collect();
-                list["rows"] = objects.into_iter().map(|object| row(&columns, object, row_object, now)).collect();
+                list["columnDefinitions"] = columns
+                    .iter()
+                    .map(|column| definition(column))
+                    .chain(printer_columns(resource).iter().map(custom_definition))
+                    .collect();
+                list["rows"] =
+                    objects.into_iter().map(|object| row(resource, &columns, object, row_object, now)).collect();
             }
         }
         list
@@ -99,7 +106,7 @@ fn columns(resource: &Resource) -> Vec<&'static Column> {
     let lacks = |name: &str| own.iter().all(|column| column.name != name);
     let mut columns = Vec::from_iter(own);
     // Events show when they were last seen instead.
-    if lacks(AGE.name) && resource.plural != "events" {
+    if lacks(AGE.name) && printer_columns(resource).is_empty() && resource.stored_as() != "events" {
         columns.insert(own.iter().rposition(|column| !column.is_wide).map_or(0, |last| last + 1), &AGE);
     }
     if lacks(NAME.name) {
@@ -114,9 +121,28 @@ fn definition(column: &Column) -> Value {
     json!({"name": column.name, "type": "string", "format": format, "description": "", "priority": priority})
 }
 
-fn row(columns: &[&Column], object: Value, row_object: RowObject, now: Timestamp) -> Value {
+fn printer_columns(resource: &Resource) -> &'static [PrinterColumn] {
+    resource.custom.map_or(&[], |custom| &custom.columns)
+}
+
+fn custom_definition(column: &PrinterColumn) -> Value {
+    let PrinterColumn { name, value_type, priority, .. } = column;
+    json!({"name": name, "type": value_type, "format": "", "description": "", "priority": priority})
+}
+
+fn custom_cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
+    match (json_path::first(object, &column.json_path), column.value_type.as_str()) {
+        (None | Some(Value::Null), _) => Value::Null,
+        (Some(time), "date") => meta::age(time, now).into(),
+        (Some(other), "string") if !other.is_string() => other.to_string().into(),
+        (Some(value), _) => value.clone(),
+    }
+}
+
+fn row(resource: &Resource, columns: &[&Column], object: Value, row_object: RowObject, now: Timestamp) -> Value {
     let mut row = json!({});
-    row["cells"] = columns.iter().map(|column| (column.cell)(&object, now)).collect();
+    let custom = printer_columns(resource).iter().map(|column| custom_cell(column, &object, now));
+    row["cells"] = columns.iter().map(|column| (column.cell)(&object, now)).chain(custom).collect();
     row["object"] = match row_object {
         RowObject::Nothing => Value::Null,
         RowObject::Metadata => only_metadata(object),

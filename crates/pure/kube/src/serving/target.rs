@@ -1,7 +1,8 @@
 //! Reads from a request's method and URL which objects it is about, and what it does with them.
 
 use skep_access::kubernetes::Action;
-use skep_kubeapi::{Resource, Status, catalog};
+use skep_kubeapi::{Resource, Status};
+use skep_store::View;
 
 use super::filter::Filter;
 use super::query::Query;
@@ -46,7 +47,7 @@ pub fn wrong_method() -> Status {
 
 impl Target {
     /// `path` is decoded. Returns `None` if it is above all resources, as those of discovery are.
-    pub fn parse(method: &str, path: &str, query: &Query) -> Result<Option<Self>, Status> {
+    pub fn parse(view: &View, method: &str, path: &str, query: &Query) -> Result<Option<Self>, Status> {
         let segments = Vec::from_iter(path.trim_matches('/').split('/'));
         let (group, version, rest) = match &segments[..] {
             ["api", version, rest @ ..] if !rest.is_empty() => ("", *version, rest),
@@ -70,7 +71,7 @@ impl Target {
             [plural, name, subresource] => (plural, name, subresource),
             _ => return Err(unknown_path()),
         };
-        let resource = catalog::find(group, version, plural).ok_or_else(unknown_path)?;
+        let resource = crate::custom::find(view, group, version, plural).ok_or_else(unknown_path)?;
         let spans_namespaces = resource.is_namespaced && namespace.is_empty();
         let is_misplaced = (spans_namespaces && !name.is_empty()) || (!resource.is_namespaced && !namespace.is_empty());
         // The path that a proxy passes on may have empty segments.

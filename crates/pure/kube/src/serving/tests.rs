@@ -1,17 +1,14 @@
-//! Tests of URLs, selectors, pages and the versions of a watch.
+//! Tests of URLs, selectors and pages.
 
-use std::time::Duration;
-
-use serde_json::{Value, json};
+use serde_json::json;
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
 
-use super::history::History;
 use super::listing::{self, Page};
 use super::query::Query;
 use super::shape::Shape;
 use super::target::Target;
-use super::watch::Snapshot;
+
 use crate::json::Json;
 use crate::testing::Cluster;
 
@@ -24,7 +21,7 @@ fn query(text: &str) -> Query {
 
 fn target(method: &str, url: &str) -> Result<Target, Status> {
     let (path, parameters) = url.split_once('?').unwrap_or((url, ""));
-    Target::parse(method, path, &query(parameters)).map(Option::unwrap)
+    Target::parse(&Default::default(), method, path, &query(parameters)).map(Option::unwrap)
 }
 
 fn add_map(cluster: &mut Cluster, name: &str, size: &str) {
@@ -97,7 +94,7 @@ fn a_table_comes_in_pages() {
     let shape = Shape::negotiate(accept, &Query::default()).unwrap();
     let page = |token: &str| {
         let page = Page::parse(&query(&format!("limit=2&continue={token}"))).unwrap();
-        listing::list(cluster.view(), &target, &page, shape, Timestamp::ZERO)
+        listing::list(cluster.view(), &cluster.log, &target, &page, shape, Timestamp::ZERO)
     };
     let first = page("");
     let columns = first["columnDefinitions"].items().iter().map(|column| column["name"].text());
@@ -105,41 +102,4 @@ fn a_table_comes_in_pages() {
     let second = page(first["metadata"]["continue"].text());
     assert_eq!((first["rows"].items().len(), second["rows"][0]["cells"][0].text()), (2, "c"));
     assert!(second["metadata"]["continue"].is_null());
-}
-
-#[test]
-fn no_version_of_a_watch_passes_over_an_event_that_follows_it() {
-    let mut cluster = three_maps();
-    add_map(&mut cluster, "same", "1");
-    let target = target("GET", &format!("{MAPS}?watch=1&labelSelector=size<9")).unwrap();
-    let before = Snapshot::of(cluster.view(), &target, None);
-    add_map(&mut cluster, "a", "4");
-    add_map(&mut cluster, "b", "9");
-    cluster.delete("configmaps", "default", "c").unwrap();
-    add_map(&mut cluster, "c", "3");
-    let after = Snapshot::of(cluster.view(), &target, Some(&before));
-
-    let events = after.since(&before, &target).into_iter().map(|event| {
-        let event: Value = serde_json::from_str(&event.line(&target, Shape::Metadata, Timestamp::ZERO)).unwrap();
-        let version = event["object"]["metadata"]["resourceVersion"].text();
-        format!("{} {} {version}", event["type"].text(), event["object"].name())
-    });
-    let [earlier, cut, complete] = [2 * before.index() + 1, 2 * after.index(), 2 * after.index() + 1];
-    let expected = format!("DELETED b {earlier}, DELETED c {cut}, MODIFIED a {cut}, ADDED c {complete}");
-    assert_eq!(Vec::from_iter(events).join(", "), expected);
-}
-
-#[test]
-fn a_view_is_kept_for_minutes_after_the_next_one() {
-    let mut cluster = Cluster::new();
-    let mut history = History::default();
-    let first = cluster.view().index();
-    history.remember(cluster.view(), Duration::ZERO);
-    add_map(&mut cluster, "passed-over", "1");
-    add_map(&mut cluster, "seen", "1");
-    history.remember(cluster.view(), Duration::from_hours(1));
-    assert!(history.at(first).is_ok());
-    assert_eq!(history.at(first + 1).unwrap_err().code(), 410);
-    history.remember(cluster.view(), Duration::from_hours(2));
-    assert!(history.at(first).is_err() && history.at(cluster.view().index()).is_ok());
 }

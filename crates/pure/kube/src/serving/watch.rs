@@ -1,15 +1,10 @@
-//! The events of a watch: the difference between the objects of two Views.
+//! The events of a watch, from the log of changes.
 //!
-//! A client resumes from the version of the last event that it got, perhaps on another manager. So each version says
-//! what the client is sure to have. Between the Views at the indexes P and N, deletions come first:
-//!
-//! | event | version | a watch from this version |
-//! |---|---|---|
-//! | a deletion that another follows | 2P+1 | sends all changes since P again |
-//! | the last of all | 2N+1 | sends the changes since N |
-//! | any other | 2N | repeats the objects of N, then sends the changes since N |
+//! The events of the entry N of the Raft log have the version 2N, like their objects. Lists and bookmarks have 2N+1. A
+//! client resumes from the last version that it got, perhaps on another manager. With 2N it has at least the first
+//! event of that entry, and gets the others again. Most entries have only one.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -17,123 +12,128 @@ use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_store::View;
 
-use super::filter::Selectable;
-use super::listing::complete_version;
+use super::listing::{self, complete_version};
 use super::shape::Shape;
 use super::target::Target;
-use crate::json::Json;
-use crate::{meta, read};
+use crate::changes::{Change, ChangeLog, State, Step};
+use crate::custom;
 
-/// The objects of one kind and scope in one View. Watches with different selectors share it.
-#[derive(Default)]
-pub struct Snapshot {
+const CHUNK_BYTES: usize = 64 << 10;
+/// Limit of the steps that one call looks at.
+const MAX_STEPS: usize = 256;
+
+/// The type of the event, and its object.
+type Event = (&'static str, Arc<State>);
+
+/// A client's place in the log of changes.
+pub struct Cursor {
+    target: Target,
+    shape: Shape,
+    /// The client has all changes up to this index once it has read `unsent`.
     index: u64,
-    objects: BTreeMap<Key, Arc<Entry>>,
+    unsent: VecDeque<Event>,
 }
 
-/// An object that was made again under its name is another one.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
-    namespace: String,
-    name: String,
-    uid: String,
-}
-
-struct Entry {
-    /// Text takes a tenth of the memory of a `Value`.
-    json: Box<str>,
-    selectable: Selectable,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Happened {
-    Added,
-    Modified,
-    Deleted,
-}
-
-pub struct Event {
-    happened: Happened,
-    entry: Arc<Entry>,
-    version: String,
-}
-
-impl Snapshot {
-    /// Shares the memory of unchanged objects with `earlier`.
-    pub fn of(view: &View, target: &Target, earlier: Option<&Self>) -> Self {
-        let objects = read::list(view, target.resource, target.scope()).into_iter().map(|object| {
-            let uid = object["metadata"]["uid"].text().to_owned();
-            let key = Key { namespace: object.namespace().to_owned(), name: object.name().to_owned(), uid };
-            let json = object.to_string().into_boxed_str();
-            let entry = match earlier.and_then(|earlier| earlier.objects.get(&key)) {
-                Some(same) if same.json == json => same.clone(),
-                _ => Arc::new(Entry { json, selectable: Selectable::of(target.resource, &object) }),
-            };
-            (key, entry)
-        });
-        Self { index: view.index(), objects: objects.collect() }
+impl Cursor {
+    /// Begins after this View, and with `adds_objects` sends its objects first.
+    pub fn at(view: &View, log: &ChangeLog, target: Target, shape: Shape, adds_objects: bool) -> Self {
+        log.versions(target.resource, view.index());
+        let mut objects = if adds_objects { listing::selected(view, &target) } else { Vec::new() };
+        log.stamp(view, target.resource, &mut objects);
+        // A client that is cut off resumes from the last of them.
+        objects.sort_by_cached_key(crate::meta::index_of);
+        let unsent = objects.iter().map(|object| ("ADDED", State::of(target.resource, object))).collect();
+        Self { target, shape, index: view.index(), unsent }
     }
 
-    pub fn index(&self) -> u64 {
-        self.index
+    pub fn resume(version: u64, log: &ChangeLog, target: Target, shape: Shape) -> Result<Self, Status> {
+        let index = version / 2;
+        let mut cursor = Self { target, shape, index, unsent: VecDeque::new() };
+        // A watch of one object has no further event in an entry, so that entry may have left the log.
+        if version.is_multiple_of(2) && cursor.target.name.is_empty() {
+            let steps = log.steps_after(index.saturating_sub(1), 1)?;
+            steps.iter().filter(|step| step.index() == index).for_each(|step| cursor.pass(step));
+            cursor.unsent.pop_front();
+        }
+        log.steps_after(index, 0)?;
+        log.versions(cursor.target.resource, index);
+        Ok(cursor)
     }
 
-    /// Returns an event for each selected object.
-    pub fn all_as(&self, happened: Happened, target: &Target) -> Vec<Event> {
-        self.since(&Self::default(), target).into_iter().map(|event| Event { happened, ..event }).collect()
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
     }
 
-    /// An object that enters the selection is added, and one that leaves it is deleted.
-    pub fn since(&self, earlier: &Self, target: &Target) -> Vec<Event> {
-        let is_selected = |entry: &&Arc<Entry>| target.filter.matches(&entry.selectable);
-        let mut events = Vec::new();
-        for (key, entry) in earlier.objects.iter().filter(|(_, entry)| is_selected(entry)) {
-            if self.objects.get(key).filter(is_selected).is_none() {
-                let version = complete_version(earlier.index);
-                events.push(Event { happened: Happened::Deleted, entry: entry.clone(), version });
+    pub fn is_behind(&self, view: &View) -> bool {
+        self.has_unsent() || self.index < view.index()
+    }
+
+    /// False once the definition of a custom kind is gone or serves it differently. The watch then ends.
+    pub fn is_served(&self, view: &View) -> bool {
+        let resource = self.target.resource;
+        resource.custom.is_none()
+            || custom::find(view, resource.group, resource.version, resource.plural) == Some(resource)
+    }
+
+    /// Takes the next events from the log, if the earlier ones are sent. Fails for a client that is too slow.
+    pub fn advance(&mut self, log: &ChangeLog) -> Result<(), Status> {
+        if self.has_unsent() {
+            return Ok(());
+        }
+        for step in log.steps_after(self.index, MAX_STEPS)? {
+            self.pass(&step);
+            if self.unsent.iter().map(|(_, state)| state.json.len()).sum::<usize>() >= CHUNK_BYTES {
+                break;
             }
         }
-        if let Some(last_deletion) = events.last_mut() {
-            last_deletion.version = meta::version(self.index);
-        }
-        for (key, entry) in self.objects.iter().filter(|(_, entry)| is_selected(entry)) {
-            let happened = match earlier.objects.get(key).filter(is_selected) {
-                Some(old) if Arc::ptr_eq(old, entry) || old.json == entry.json => continue,
-                Some(_) => Happened::Modified,
-                None => Happened::Added,
-            };
-            events.push(Event { happened, entry: entry.clone(), version: meta::version(self.index) });
-        }
-        if let Some(last) = events.last_mut() {
-            last.version = complete_version(self.index);
-        }
-        events
+        log.versions(self.target.resource, self.index);
+        Ok(())
     }
 
-    /// The line that tells a client how far it has come.
-    pub fn bookmark(&self, target: &Target, shape: Shape, ends_initial_events: bool) -> String {
-        let resource = target.resource;
+    fn pass(&mut self, step: &Step) {
+        self.unsent.extend(step.changes(self.target.resource).iter().filter_map(|change| event(&self.target, change)));
+        self.index = step.index();
+    }
+
+    /// Returns the next lines, or nothing.
+    pub fn take_lines(&mut self, now: Timestamp) -> String {
+        let mut lines = String::new();
+        while lines.len() < CHUNK_BYTES
+            && let Some((happened, state)) = self.unsent.pop_front()
+        {
+            lines += &match self.shape {
+                Shape::Whole => line(happened, &state.json),
+                shape => line(
+                    happened,
+                    &shape.one(self.target.resource, state.json.parse::<Value>().unwrap_or_default(), now),
+                ),
+            };
+        }
+        lines
+    }
+
+    /// The line that tells a client how far it has come. All events must be sent.
+    pub fn bookmark(&self, ends_initial_events: bool) -> String {
+        let resource = self.target.resource;
         let mut metadata = json!({"resourceVersion": complete_version(self.index)});
         if ends_initial_events {
             metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         }
         let object = json!({"kind": resource.kind, "apiVersion": resource.api_version(), "metadata": metadata});
-        line("BOOKMARK", &shape.one(resource, object, Timestamp::ZERO))
+        line("BOOKMARK", &self.shape.one(resource, object, Timestamp::ZERO))
     }
 }
 
-impl Event {
-    pub fn line(&self, target: &Target, shape: Shape, now: Timestamp) -> String {
-        let Ok(mut object) = serde_json::from_str::<Value>(&self.entry.json) else {
-            return error_line(&Status::internal("an object is nested too deeply to be watched"));
-        };
-        object["metadata"]["resourceVersion"] = self.version.as_str().into();
-        let kind = match self.happened {
-            Happened::Added => "ADDED",
-            Happened::Modified => "MODIFIED",
-            Happened::Deleted => "DELETED",
-        };
-        line(kind, &shape.one(target.resource, object, now))
+/// An object that enters the selection is added, and one that leaves it is deleted.
+fn event(target: &Target, change: &Change) -> Option<Event> {
+    let is_selected = |state: &&Arc<State>| {
+        target.scope().has(&change.namespace, &change.name) && target.filter.matches(&state.selectable)
+    };
+    match [&change.old, &change.new].map(|state| state.as_ref().filter(is_selected)) {
+        [None, Some(new)] => Some(("ADDED", new.clone())),
+        [Some(_), Some(new)] => Some(("MODIFIED", new.clone())),
+        [Some(old), None] => Some(("DELETED", old.clone())),
+        [None, None] => None,
     }
 }
 
@@ -141,6 +141,6 @@ pub fn error_line(status: &Status) -> String {
     line("ERROR", &status.to_json())
 }
 
-fn line(kind: &str, object: &Value) -> String {
+fn line(kind: &str, object: &dyn std::fmt::Display) -> String {
     format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n")
 }

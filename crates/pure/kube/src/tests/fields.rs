@@ -55,7 +55,7 @@ fn every_field_is_carried_out_without_effect_or_refused() {
 
 #[test]
 fn every_advertised_kind_is_carried_out_or_refused() {
-    let stored = catalog::ALL.iter().filter(|resource| !resource.plural.starts_with("selfsubject"));
+    let stored = catalog::ALL.iter().filter(|resource| !resource.is_review());
     let undecided =
         stored.filter(|resource| resource.refusal.is_some() == registry::kind(resource.stored_as()).is_some());
     assert_eq!(Vec::from_iter(undecided.map(|resource| resource.plural)), [""; 0]);

@@ -43,8 +43,14 @@ fn an_account_of_the_namespace_default_reads_no_log_of_dockers_services() {
     cluster.act_as("read-only");
     let view = cluster.view();
     let task = view.tasks().next().unwrap();
-    let target =
-        Target::parse("GET", "/api/v1/namespaces/default/pods/vault/log", &Query(Default::default())).unwrap().unwrap();
+    let target = Target::parse(
+        &Default::default(),
+        "GET",
+        "/api/v1/namespaces/default/pods/vault/log",
+        &Query(Default::default()),
+    )
+    .unwrap()
+    .unwrap();
     check_access(view, &cluster.user, &target, task).unwrap();
     let account = User::Account { namespace: "default".into(), name: "default".into() };
     assert_eq!(check_access(view, &account, &target, task).unwrap_err().code(), 403);

@@ -1,9 +1,11 @@
 //! Makes the object that a client wants out of a request's body and the present object.
 
 use serde_json::Value;
+use skep_kubeapi::custom::{add_defaults, prune};
 use skep_kubeapi::{Resource, Status, decode};
 
 use super::request::{Request, Validation};
+use crate::custom;
 use crate::json::Json;
 use crate::write::Write;
 
@@ -24,7 +26,16 @@ pub(super) fn conform(
     if !object.is_object() {
         return Err(Status::bad_request(format!("the body must be a {}", resource.kind)));
     }
-    let unknown = decode::conform(resource, &mut object)?;
+    let mut unknown = decode::conform(resource, &mut object)?;
+    if let Some(version) = custom::definition(write.view, resource.stored_as())
+        .as_ref()
+        .and_then(|definition| definition.version(resource.version))
+    {
+        unknown.extend(prune(&version.schema, &mut object));
+        add_defaults(&version.schema, &mut object);
+        object.sort_all_objects();
+        version.deprecation.iter().for_each(|text| write.warn(text));
+    }
     let complaints = Vec::from_iter(unknown.iter().take(MAX_NAMED).map(|path| format!("unknown field {path:?}")));
     match request.validation {
         Validation::Strict if !complaints.is_empty() => {

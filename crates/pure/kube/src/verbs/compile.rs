@@ -3,14 +3,15 @@
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, catalog, defaults, validate};
 use skep_model::kubernetes::ObjectName;
+use skep_store::View;
 
 use super::owners;
 use super::removal::{self, Cascade};
-use crate::fields::Table;
+use crate::fields::{COMMON, Table};
 use crate::json::Json;
 use crate::kind::Kind;
 use crate::write::{FollowUp, Write};
-use crate::{meta, registry, workloads};
+use crate::{custom, meta, quotas, registry, workloads};
 
 /// Limit of the other objects that one write creates, compiles or deletes.
 const MAX_FOLLOW_UPS: usize = 2000;
@@ -20,8 +21,9 @@ const MAX_OBJECTS: usize = 10_000;
 const SET_BY_SERVER: [&str; 5] =
     ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
 
-pub(super) fn resource_of(plural: &str) -> Result<&'static Resource, Status> {
-    catalog::by_plural(plural).ok_or_else(|| Status::internal(format!("the catalog lacks the resource {plural}")))
+pub(super) fn resource_of(view: &View, plural: &str) -> Result<&'static Resource, Status> {
+    custom::by_plural(view, plural)
+        .ok_or_else(|| Status::new(404, "NotFound", format!("the kind {plural} does not exist")))
 }
 
 pub(super) fn remove_computed(object: &mut Value) {
@@ -37,15 +39,16 @@ pub(super) fn store(
     mut object: Value,
     mut old: Option<Value>,
 ) -> Result<Value, Status> {
-    let resource = resource_of(kind.resource())?;
+    let resource = resource_of(write.view, &write.name.resource)?;
     old.iter_mut().chain([&mut object]).for_each(remove_computed);
     set_metadata(write, &mut object, old.as_ref());
+    quotas::apply_limits(write, &mut object, old.as_ref())?;
     let mut causes = validate::object(resource, &object, old.as_ref());
     causes.extend(Table::of(kind.fields()).refusals(&object));
     if !causes.is_empty() {
         return Err(Status::invalid(resource, object.name(), causes));
     }
-    if old.is_none() && write.view.documents(resource.stored_as(), Some(object.namespace())).len() >= MAX_OBJECTS {
+    if old.is_none() && write.view.document_count(resource.stored_as(), object.namespace()) >= MAX_OBJECTS {
         return Err(write.forbidden(format!("a namespace holds at most {MAX_OBJECTS} objects of a kind: delete some")));
     }
 
@@ -57,7 +60,7 @@ pub(super) fn store(
         kind.write(write, &mut object, old.as_ref())?;
     }
     if let Some(generation) = object["metadata"]["generation"].as_u64()
-        && old.is_some_and(|old| old["spec"] != object["spec"])
+        && old.is_some_and(|old| has_other_contents(&old, &object))
     {
         object["metadata"]["generation"] = generation.saturating_add(1).into();
     }
@@ -65,9 +68,15 @@ pub(super) fn store(
     Ok(object)
 }
 
+fn has_other_contents(old: &Value, new: &Value) -> bool {
+    let mut keys = [old, new].into_iter().filter_map(Value::as_object).flat_map(|members| members.keys());
+    keys.any(|key| !COMMON.contains(&key.as_str()) && old[key] != new[key])
+}
+
 fn set_metadata(write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) {
     let is_core = object["apiVersion"] == "v1" && !matches!(object["kind"].text(), "Pod" | "ReplicationController");
-    let has_generation = object.get("spec").is_some() && !is_core && object["kind"] != "Lease";
+    let has_generation = custom::is_custom(&write.name.resource)
+        || (object.get("spec").is_some() && !is_core && object["kind"] != "Lease");
     let metadata = &mut object["metadata"];
     for key in SET_BY_SERVER {
         match old.and_then(|old| old["metadata"].get(key)) {
@@ -86,6 +95,12 @@ fn set_metadata(write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) 
 
 pub(super) fn keep(write: &mut Write<'_>, kind: &dyn Kind, mut object: Value) {
     kind.pack(&mut object);
+    let status = write.status.take().or_else(|| {
+        write.document(&write.name.resource, &write.name.namespace, &write.name.name)?.remove_member("status")
+    });
+    if let Some(status) = status.filter(|status| !status.is_null()) {
+        object["status"] = status;
+    }
     write.objects.insert(write.name.clone(), Some(object));
 }
 

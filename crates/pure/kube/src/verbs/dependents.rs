@@ -18,7 +18,7 @@ const OBJECTS_PER_WRITE: usize = 40;
 const BYTES_PER_WRITE: usize = 256 << 10;
 
 fn owned(view: &View) -> impl Iterator<Item = Stored<'_, Document>> {
-    view.all::<Document>().filter(|stored| !stored.spec.owner_uids.is_empty())
+    view.owned_documents()
 }
 
 /// An owner in a namespace has dependents only there.

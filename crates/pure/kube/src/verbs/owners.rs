@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use skep_kubeapi::catalog;
 use skep_model::kubernetes::ObjectName;
 use skep_model::workload::WatchedOwners;
 use skep_store::{Format, View};
@@ -32,7 +31,7 @@ pub(super) fn watch(write: &mut Write<'_>, object: &Value, old: Option<&Value>) 
     let mut by_uid = BTreeMap::new();
     for reference in meta::owners(object).iter().take(MAX_OWNERS) {
         let uid = reference["uid"].text();
-        let Some(owner) = named(reference, &write.name.namespace) else { continue };
+        let Some(owner) = named(view, reference, &write.name.namespace) else { continue };
         let is_new = !old.into_iter().flat_map(meta::owners).any(|earlier| earlier["uid"] == uid);
         let is_written_now = write.objects.get(&owner).is_some_and(Option::is_some);
         let must_watch = if is_watched(view, &write.name, uid) {
@@ -40,7 +39,8 @@ pub(super) fn watch(write: &mut Write<'_>, object: &Value, old: Option<&Value>) 
         } else if is_written_now || exists(view, &owner, uid) {
             !is_written_now && can_vanish(view, &owner)
         } else if is_new {
-            let has_data = WITH_DATA.contains(&write.name.resource.as_str());
+            let has_data =
+                WITH_DATA.contains(&write.name.resource.as_str()) || crate::custom::is_custom(&write.name.resource);
             let fate = if has_data { "is kept, because it may hold data" } else { "is deleted unless it has another" };
             let (kind, name) = (reference["kind"].text(), object.name());
             write.warn(format!(
@@ -73,8 +73,8 @@ pub(super) fn is_watched(view: &View, dependent: &ObjectName, uid: &str) -> bool
 }
 
 /// Returns `None` if the owner cannot be looked up. As in Kubernetes, it then counts as present.
-fn named(reference: &Value, namespace: &str) -> Option<ObjectName> {
-    let resource = catalog::by_kind(reference["apiVersion"].text(), reference["kind"].text())?;
+fn named(view: &View, reference: &Value, namespace: &str) -> Option<ObjectName> {
+    let resource = crate::custom::by_kind(view, reference["apiVersion"].text(), reference["kind"].text())?;
     registry::kind(resource.stored_as())?;
     if resource.is_namespaced && namespace.is_empty() {
         return None;

@@ -59,6 +59,14 @@ pub struct Outcome {
 }
 
 impl Request {
+    /// The log index of the object that the client has read and changed.
+    pub fn seen_index(&self) -> Option<u64> {
+        match &self.verb {
+            Verb::Replace(sent) | Verb::Patch(_, sent) => meta::index_of(sent),
+            Verb::Create(_) | Verb::Delete(_) => None,
+        }
+    }
+
     pub(super) fn action(&self) -> Action {
         let verb = match self.verb {
             Verb::Create(_) => "create",
@@ -85,8 +93,9 @@ impl Outcome {
     /// The answer once the intent has taken effect, with the object's new version.
     pub fn answer(&self, view: &View) -> Value {
         let object = &self.object;
-        match self.resource.and_then(|resource| read::get(view, resource, object.namespace(), object.name()).ok()) {
-            Some(workload) if object["kind"] == "Scale" => scale::scale_of(&workload),
+        let Some(resource) = self.resource else { return object.clone() };
+        match read::get(view, resource, object.namespace(), object.name()).ok() {
+            Some(workload) if object["kind"] != resource.kind => scale::scale_of(resource, &workload),
             // A deleted pod of a StatefulSet may have a successor already.
             Some(other) if meta::is_terminating(object) && other["metadata"]["uid"] != object["metadata"]["uid"] => {
                 object.clone()

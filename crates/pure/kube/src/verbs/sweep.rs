@@ -20,10 +20,13 @@ const POLICIES: [&str; 3] = ["authorizationpolicies", "networkpolicies", "peerau
 /// Returns the next write that changes something, with its object. One that fails must not hold up the others, so the
 /// caller names in `refused` the objects whose writes the door or the store has refused.
 pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Option<(ObjectName, Intent)> {
-    let terminating = view.all::<Document>().filter(|stored| stored.spec.is_terminating);
+    let terminating = view.terminating_documents();
     let mut due = Vec::from_iter(terminating.filter_map(|stored| ObjectName::parse(stored.name)));
     let closing =
         BTreeSet::from_iter(due.iter().filter(|name| name.resource == "namespaces").map(|name| name.name.clone()));
+    let definitions = due.iter().filter(|name| name.resource == crate::custom::DEFINITIONS);
+    let undefined = Vec::from_iter(definitions.flat_map(|definition| view.documents(&definition.name, None)));
+    due.extend(undefined.iter().filter_map(|stored| ObjectName::parse(stored.name)));
     if !closing.is_empty() {
         let all = view.all::<Document>().filter_map(|stored| ObjectName::parse(stored.name));
         let mut contents = Vec::from_iter(all.filter(|name| closing.contains(&name.namespace)));

@@ -1,27 +1,29 @@
 //! Create, replace, patch and apply.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use skep_access::kubernetes::{Action, authorize};
+use skep_kubeapi::custom::faults;
 use skep_kubeapi::managed::{self, Manager};
 use skep_kubeapi::patch::{self, PatchType};
 use skep_kubeapi::{Resource, Status, catalog, convert, decode, defaults, validate};
-use skep_model::data_set::DataSet;
 use skep_model::kubernetes::ObjectName;
 
 use super::request::{Outcome, Request, Verb};
-use super::{body, compile};
+use super::{body, compile, status};
 use crate::json::Json;
 use crate::kind::Kind;
-use crate::scale::scale_of;
+use crate::scale::{scale_of, set_replicas};
 use crate::write::Write;
-use crate::{meta, namespaces, read};
+use crate::{custom, meta, namespaces, read};
 
 const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
 pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) -> Result<Outcome, Status> {
     let resource = request.resource;
     let time = meta::time(write.now);
-    let manager = Manager { name: &request.manager, subresource: "", time: &time };
+    let manager = Manager { name: &request.manager, subresource: &request.subresource, time: &time };
     let find = |write: &Write<'_>| read::get(write.view, resource, &write.name.namespace, &write.name.name);
 
     let (mut wanted, live) = match &request.verb {
@@ -37,7 +39,10 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
             // The client owns what it has written, also an empty value, so the apply gets the body as it was sent.
             body::conform(write, request, resource, config.clone())?;
             let (mut config, live) = (config.clone(), find(write).ok());
-            config.remove_member("status");
+            if live.is_none() && !request.subresource.is_empty() {
+                return Err(Status::not_found(resource, &request.name));
+            }
+            status::narrow(request, &mut config);
             let merged = managed::apply(resource, live.as_ref(), &config, &manager, request.force)?;
             (body::conform(write, request, resource, merged)?, live)
         }
@@ -48,8 +53,14 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
         Verb::Delete(_) => return Err(Status::internal("a deletion was taken for an update")),
     };
     defaults::apply(resource, &mut wanted);
+    let mut wanted = status::confine(request, wanted, live.as_ref());
     if !matches!(request.verb, Verb::Patch(PatchType::Apply, _)) {
-        record_owner(resource, live.as_ref(), &mut wanted, &manager);
+        managed::record_update(resource, live.as_ref(), &mut wanted, &manager);
+    }
+    match &live {
+        _ if !status::is_written_by(request) => {}
+        Some(live) if resource.custom.is_none() => status::of_built_in(write, kind, &wanted, live)?,
+        _ => write.status = Some(wanted["status"].clone()),
     }
     match &live {
         Some(live) => check_owners(write, kind, request, &wanted, live)?,
@@ -61,34 +72,46 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
 pub(super) fn scale(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) -> Result<Outcome, Status> {
     let resource = request.resource;
     let live = read::get(write.view, resource, &request.namespace, &request.name)?;
-    if !live["spec"]["replicas"].is_number() {
+    if resource.custom.is_none() && !live["spec"]["replicas"].is_number() {
         return Err(Status::not_found(resource, &request.name));
     }
     let sent = match &request.verb {
         Verb::Patch(PatchType::Apply, config) => {
-            patch::apply(&catalog::SCALE, PatchType::Merge, &scale_of(&live), config)?
+            patch::apply(&catalog::SCALE, PatchType::Merge, &scale_of(resource, &live), config)?
         }
-        Verb::Patch(patch_type, changes) => patch::apply(&catalog::SCALE, *patch_type, &scale_of(&live), changes)?,
+        Verb::Patch(patch_type, changes) => {
+            patch::apply(&catalog::SCALE, *patch_type, &scale_of(resource, &live), changes)?
+        }
         Verb::Create(sent) | Verb::Replace(sent) | Verb::Delete(sent) => sent.clone(),
     };
     let scale = body::conform(write, request, &catalog::SCALE, sent)?;
 
     let mut wanted = live.clone();
-    wanted["spec"]["replicas"] = scale["spec"]["replicas"].as_i64().unwrap_or(0).into();
+    let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
+    if replicas < 0 {
+        return Err(write.invalid("spec.replicas", "must be greater than or equal to 0"));
+    }
+    set_replicas(resource, &mut wanted, replicas);
     wanted["metadata"]["resourceVersion"] = scale["metadata"]["resourceVersion"].clone();
     let manager = Manager { name: &request.manager, subresource: "scale", time: &meta::time(write.now) };
-    record_owner(resource, Some(&live), &mut wanted, &manager);
+    managed::record_update(resource, Some(&live), &mut wanted, &manager);
     let outcome = put(write, kind, resource, wanted, Some(live))?;
-    Ok(Outcome { object: scale_of(&outcome.object), ..outcome })
+    Ok(Outcome { object: scale_of(resource, &outcome.object), ..outcome })
 }
 
-/// No client owns a field of the status.
-fn record_owner(resource: &Resource, live: Option<&Value>, wanted: &mut Value, manager: &Manager<'_>) {
-    match live.and_then(|live| live.get("status")) {
-        Some(status) => wanted["status"] = status.clone(),
-        None => _ = wanted.remove_member("status"),
+/// Checks a custom object against its schema. A fault that it has already does not keep other fields from changing.
+fn check_schema(write: &Write<'_>, resource: &Resource, wanted: &Value, live: Option<&Value>) -> Result<(), Status> {
+    let definition = custom::definition(write.view, resource.stored_as());
+    let Some(version) = definition.as_ref().and_then(|definition| definition.version(resource.version)) else {
+        return Ok(());
+    };
+    let mut causes = faults(&version.schema, wanted);
+    if let Some(live) = live.filter(|_| !causes.is_empty()) {
+        let known =
+            BTreeSet::from_iter(faults(&version.schema, live).into_iter().map(|cause| (cause.field, cause.message)));
+        causes.retain(|cause| !known.contains(&(cause.field.clone(), cause.message.clone())));
     }
-    managed::record_update(resource, live, wanted, manager);
+    if causes.is_empty() { Ok(()) } else { Err(Status::invalid(resource, wanted.name(), causes)) }
 }
 
 fn check_creation(write: &mut Write<'_>, request: &Request) -> Result<(), Status> {
@@ -107,7 +130,7 @@ fn check_creation(write: &mut Write<'_>, request: &Request) -> Result<(), Status
         Some(_) => Ok(()),
         None => {
             // The namespace of a stack is stored now, so that the object still has it when the stack is gone.
-            let of_stack = read::get(write.view, compile::resource_of("namespaces")?, "", name)?;
+            let of_stack = read::get(write.view, compile::resource_of(write.view, "namespaces")?, "", name)?;
             write.create(of_stack);
             Ok(())
         }
@@ -150,15 +173,10 @@ pub(super) fn check_preconditions(
             "Precondition failed: UID in precondition: {seen_uid}, UID in object meta: {uid}"
         )));
     }
-    // New values of a ConfigMap or a Secret may leave its document as it is.
-    let data_index = write.view.get::<DataSet>(&write.name.to_string()).map_or(0, |data| data.meta.version);
-    let written = match write.view.document(&write.name) {
-        Some(stored) => meta::version(stored.meta.version.max(data_index)),
-        None => live["metadata"]["resourceVersion"].text().to_owned(),
-    };
+    let current = read::written_index(write.view, resource, live)..=write.view.index();
     match seen["resourceVersion"].text() {
         "" | "0" => Ok(()),
-        version if version.parse::<u64>().ok() >= written.parse().ok() => Ok(()),
+        version if version.parse::<u64>().is_ok_and(|version| current.contains(&(version / 2))) => Ok(()),
         _ => Err(conflict(MODIFIED)),
     }
 }
@@ -170,10 +188,12 @@ fn put(
     mut wanted: Value,
     mut live: Option<Value>,
 ) -> Result<Outcome, Status> {
+    check_schema(write, resource, &wanted, live.as_ref())?;
+    let shown_status = wanted.get("status").filter(|_| resource.custom.is_some()).cloned();
     convert::to_stored(resource, &mut wanted);
     if let Some(live) = &mut live {
         convert::to_stored(resource, live);
-        let stored_as = compile::resource_of(kind.resource())?;
+        let stored_as = compile::resource_of(write.view, &write.name.resource)?;
         if stored_as.version != resource.version
             && read::get(write.view, stored_as, live.namespace(), live.name())?["spec"] != live["spec"]
         {
@@ -199,13 +219,16 @@ fn put(
         }
         None => _ = kind.add_status(write.view, &mut object),
     }
+    if let Some(status) = shown_status {
+        object["status"] = status;
+    }
     convert::from_stored(resource, &mut object);
     let code = if live.is_some() { 200 } else { 201 };
     Ok(Outcome { resource: Some(resource), ..Outcome::new(code, object) })
 }
 
 fn edit_derived(write: &mut Write<'_>, kind: &dyn Kind, mut wanted: Value, mut live: Value) -> Result<Value, Status> {
-    let resource = compile::resource_of(kind.resource())?;
+    let resource = compile::resource_of(write.view, &write.name.resource)?;
     for object in [&mut wanted, &mut live] {
         decode::conform(resource, object)?;
         defaults::apply(resource, object);

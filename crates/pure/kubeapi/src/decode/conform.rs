@@ -61,6 +61,11 @@ fn any(schema: Schema, value: &mut Value, path: &str, unknown: &mut Vec<String>)
     }
     match (shape, value) {
         (Shape::Anything, _) | (Shape::Text | Shape::IntOrText, Value::String(_)) | (Shape::Bool, Value::Bool(_)) => {}
+        (Shape::Open, Value::Object(members)) => {
+            for field in schema.declarations().iter().filter(|field| !field.schema().is_open()) {
+                any(field.schema(), members.entry(&field.name).or_insert(Value::Null), &field.name, unknown)?;
+            }
+        }
         (Shape::Struct, Value::Object(members)) => fields(schema, members, path, unknown)?,
         (Shape::List, Value::Array(items)) => {
             for (index, item) in items.iter_mut().enumerate() {
@@ -112,13 +117,15 @@ fn normalised(shape: Shape, value: &Value) -> Option<Value> {
         Shape::Quantity => quantity::normalised(value)?.into(),
         Shape::Time | Shape::MicroTime => times::normalised(value.as_str()?, shape)?.into(),
         Shape::Bytes => BASE64.encode(BASE64.decode(value.as_str()?.replace(['\r', '\n'], "")).ok()?).into(),
-        Shape::Anything | Shape::Struct | Shape::List | Shape::Map | Shape::Text | Shape::Bool => return None,
+        Shape::Anything | Shape::Open | Shape::Struct | Shape::List | Shape::Map | Shape::Text | Shape::Bool => {
+            return None;
+        }
     })
 }
 
 pub(super) fn empty(shape: Shape) -> Value {
     match shape {
-        Shape::Anything | Shape::Time | Shape::MicroTime => Value::Null,
+        Shape::Anything | Shape::Open | Shape::Time | Shape::MicroTime => Value::Null,
         Shape::Struct | Shape::Map => json!({}),
         Shape::List => json!([]),
         Shape::Text | Shape::Bytes => json!(""),
@@ -130,7 +137,7 @@ pub(super) fn empty(shape: Shape) -> Value {
 
 fn expected(shape: Shape) -> &'static str {
     match shape {
-        Shape::Anything | Shape::Struct | Shape::Map => "an object",
+        Shape::Anything | Shape::Open | Shape::Struct | Shape::Map => "an object",
         Shape::List => "a list",
         Shape::Text => "a string",
         Shape::Bytes => "a string in base64",

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 use super::conform::{MAX_VALUES, empty};
+use super::definitions;
 use super::times;
 use super::wire::{Result, Wire, next_field};
 use crate::schema::table::{Field, Shape, WhenEmpty};
@@ -20,10 +21,18 @@ pub(super) fn object(bytes: &[u8]) -> Result<Value> {
     let [names, message] = Wire::Bytes(envelope).parts()?;
     let [api_version, kind] = names.parts()?;
     let (api_version, kind) = (api_version.text()?, kind.text()?);
-    let schema = schema::of_kind(api_version, kind).ok_or("skep does not know its kind")?;
 
     let mut object = Map::from_iter([("kind".into(), kind.into()), ("apiVersion".into(), api_version.into())]);
-    Reader { values_left: MAX_VALUES }.message(schema, &[], message, &mut object)?;
+    let mut reader = Reader { values_left: MAX_VALUES };
+    if kind == "CustomResourceDefinition" {
+        let [metadata] = message.parts()?;
+        let any_kind = schema::of_kind("v1", "Namespace").and_then(|schema| schema.field("metadata"));
+        object.insert("metadata".into(), reader.value(any_kind.ok_or("the table has no metadata")?, metadata)?);
+        object.extend(definitions::read(message, MAX_VALUES)?);
+    } else {
+        let schema = schema::of_kind(api_version, kind).ok_or("skep does not know its kind")?;
+        reader.message(schema, &[], message, &mut object)?;
+    }
     Ok(object.into())
 }
 
@@ -98,7 +107,7 @@ impl Reader {
                 text.text()?.into()
             }
             Shape::Time | Shape::MicroTime => time(wire, schema.shape())?,
-            Shape::Anything => embedded_json(wire)?,
+            Shape::Anything | Shape::Open => embedded_json(wire)?,
         })
     }
 

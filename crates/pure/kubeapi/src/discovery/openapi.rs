@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::catalog::{self, Resource};
-use crate::schema::table;
+use super::custom_schemas;
+use crate::catalog::Resource;
+use crate::schema::{self, table};
 
 /// A protobuf document that says only `swagger: "2.0"`. Old clients then leave all checks to the server.
 pub(super) const EMPTY_V2: &[u8] = b"\x0a\x032.0";
@@ -14,14 +15,23 @@ pub(super) fn root(resource: &Resource) -> String {
     format!("{prefix}/{}", resource.api_version())
 }
 
-pub(super) fn index() -> Value {
+pub(super) fn index(all: &[&Resource]) -> Value {
     let entry = |root: String| (root.clone(), json!({"serverRelativeURL": format!("/openapi/v3/{root}")}));
-    json!({"paths": Value::from_iter(catalog::ALL.iter().map(root).map(entry))})
+    json!({"paths": Value::from_iter(all.iter().copied().map(root).map(entry))})
 }
 
 /// The document of one version of a group.
-pub(super) fn document(resources: &[&Resource], release: &str) -> Option<String> {
-    let schemas = table::openapi_schemas(&resources.first()?.api_version());
+pub(super) fn document(
+    resources: &[&Resource],
+    release: &str,
+    schema_of: &dyn Fn(&Resource) -> Value,
+) -> Option<String> {
+    let mut schemas = table::openapi_schemas(&resources.first()?.api_version());
+    for resource in resources.iter().filter(|resource| schema::of(resource).is_open()) {
+        let (name, schema) = custom_schemas::published(resource, schema_of(resource));
+        schemas.push(format!("{}:{schema}", json!(name)));
+    }
+    let schemas = format!("{{{}}}", schemas.join(","));
     let info = json!({"title": "Kubernetes", "version": release});
     let paths = Value::from_iter(resources.iter().map(|resource| (path(resource), operations(resource))));
     Some(format!(r#"{{"openapi":"3.0.0","info":{info},"paths":{paths},"components":{{"schemas":{schemas}}}}}"#))
@@ -37,7 +47,7 @@ fn operations(resource: &Resource) -> Value {
     let parameter = |name| json!({"name": name, "in": "query", "schema": {"type": "string"}});
     let Resource { group, version, kind, .. } = resource;
     let mut patches = vec!["apply-patch+yaml", "json-patch+json", "merge-patch+json"];
-    if resource.refusal.is_none() && !resource.is_custom() {
+    if resource.refusal.is_none() && !resource.is_custom() && !schema::of(resource).is_open() {
         patches.push("strategic-merge-patch+json");
     }
     let content = Value::from_iter(patches.iter().map(|patch| (format!("application/{patch}"), json!({}))));

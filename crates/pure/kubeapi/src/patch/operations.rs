@@ -21,7 +21,11 @@ pub(super) fn apply(object: &mut Value, patch: &Value) -> Result<(), Status> {
         let path = written["path"].as_str().unwrap_or_default();
         let failed =
             |why: String| Status::new(422, "Invalid", format!("operation {index} of the patch, at {path:?}: {why}"));
-        let mut operation = PatchOperation::deserialize(written).map_err(|error| failed(error.to_string()))?;
+        // Kubernetes takes a missing value for null.
+        let mut complete = written.as_object().cloned().unwrap_or_default();
+        complete.entry("value").or_insert(Value::Null);
+        let mut operation =
+            PatchOperation::deserialize(&Value::Object(complete)).map_err(|error| failed(error.to_string()))?;
         let placed = match operation {
             PatchOperation::Copy(_) | PatchOperation::Move(_) => {
                 let source = written["from"].as_str().and_then(|from| object.pointer(from));

@@ -12,9 +12,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 static DEFLATED: &[u8] = include_bytes!("table.gz");
-/// Index of the type that any value has.
-pub(super) const ANYTHING: usize = 0;
-
 pub(super) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     serde_json::from_str(&lines().next().unwrap_or_default()).expect("the built-in table is well-formed")
 });
@@ -32,6 +29,9 @@ pub(super) struct Type {
     pub shape: Shape,
     pub fields: Box<[Field]>,
     pub element: usize,
+    /// Stands in for `element` in a type that is not of the table.
+    #[serde(skip)]
+    pub own_element: Option<&'static Type>,
     pub merge_key: Option<String>,
     pub patch_merges: bool,
     pub patch_replaces: bool,
@@ -45,6 +45,9 @@ pub(super) struct Type {
 pub(crate) struct Field {
     pub name: String,
     pub type_index: usize,
+    /// Stands in for `type_index` in a type that is not of the table.
+    #[serde(skip)]
+    pub(super) own_type: Option<&'static Type>,
     /// Its number in protobuf, after those of the messages that JSON inlines. Empty if it is only in JSON.
     pub numbers: Box<[u64]>,
     pub when_empty: WhenEmpty,
@@ -54,6 +57,8 @@ pub(crate) struct Field {
 pub(crate) enum Shape {
     #[default]
     Anything,
+    /// A part of a custom resource: any value, whose members can have different owners.
+    Open,
     Struct,
     List,
     Map,
@@ -92,11 +97,11 @@ fn lines() -> impl Iterator<Item = String> {
     BufReader::new(GzDecoder::new(DEFLATED)).lines().map_while(Result::ok)
 }
 
-/// The JSON text of `components.schemas` in the OpenAPI document of a group's version.
-pub(crate) fn openapi_schemas(api_version: &str) -> String {
+/// The JSON text of each member of `components.schemas` in the OpenAPI document of a group's version.
+pub(crate) fn openapi_schemas(api_version: &str) -> Vec<String> {
     let members = lines().skip(1).filter_map(|line| {
         let (users, member) = line.split_once('\t')?;
         users.split(' ').any(|user| user == api_version).then(|| member.to_owned())
     });
-    format!("{{{}}}", Vec::from_iter(members).join(","))
+    members.collect()
 }

@@ -4,8 +4,12 @@ use serde_json::{Value, json};
 
 use crate::{catalog, discovery, schema};
 
+fn answer(path: &str) -> Option<(&'static str, Vec<u8>)> {
+    discovery::answer(path, "", discovery::CustomKinds { resources: Vec::new(), schema_of: &|_| Value::Null })
+}
+
 fn get(path: &str) -> Value {
-    serde_json::from_slice(&discovery::answer(path).unwrap().1).unwrap()
+    serde_json::from_slice(&answer(path).unwrap().1).unwrap()
 }
 
 #[test]
@@ -18,8 +22,8 @@ fn every_kind_has_a_schema() {
 #[test]
 fn discovery_prefers_the_stored_version() {
     assert_eq!(get("/apis/autoscaling")["preferredVersion"]["version"], "v2");
-    assert_eq!(discovery::answer("/apis/apps/v2"), None);
-    assert_eq!(discovery::answer("/api/v1/pods"), None);
+    assert_eq!(answer("/apis/apps/v2"), None);
+    assert_eq!(answer("/api/v1/pods"), None);
 }
 
 #[test]

@@ -181,7 +181,7 @@ fn levels_of_a_body() {
 }
 
 fn count_listed(swarm: &Swarm, plural: &str, query: &Query) -> usize {
-    let target = Target::parse("GET", &format!("/api/v1/namespaces/default/{plural}"), query);
+    let target = Target::parse(swarm.view(), "GET", &format!("/api/v1/namespaces/default/{plural}"), query);
     listing::selected(swarm.view(), &target.expect("the query is valid").expect("the path names objects")).len()
 }
 

@@ -1,0 +1,21 @@
+//! A manager's bounded log of recent changes, from which watches and the versions of objects come (ADR 0041).
+//!
+//! ```text
+//!   entry of the Raft log --> step: both Views and the store's events
+//!                               --reach--> the objects that may differ --compare--> the changes of one kind
+//! ```
+//!
+//! Recording a step copies a few pointers. A kind's changes are computed when somebody first asks for them.
+
+mod log;
+mod reach;
+mod step;
+#[cfg(test)]
+mod tests;
+mod versions;
+
+pub use self::log::{ChangeLog, expired};
+pub use self::step::{Change, State, Step};
+#[cfg(test)]
+pub(crate) use self::tests::assert_complete;
+pub use self::versions::Versions;

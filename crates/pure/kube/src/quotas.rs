@@ -1,0 +1,8 @@
+//! LimitRanges and ResourceQuotas. Both are checked when a workload is written, since its pods are not written.
+
+mod limit_ranges;
+mod pod_specs;
+mod resource_quotas;
+
+pub(crate) use self::limit_ranges::{LimitRanges, apply_limits};
+pub(crate) use self::resource_quotas::{ResourceQuotas, check};

@@ -1,0 +1,209 @@
+//! ResourceQuotas. Like a stack's quota they count what the objects allow, and refuse a write that raises it too far.
+
+use serde_json::{Value, json};
+use skep_kubeapi::{Status, catalog, quantity};
+use skep_model::kubernetes::ObjectName;
+use skep_store::View;
+
+use super::pod_specs::{self, POD_SPECS};
+use crate::fields::{Fields, Use};
+use crate::json::Json;
+use crate::kind::{Column, Kind};
+use crate::write::Write;
+use crate::{custom, documents, names};
+
+const QUOTAS: &str = "resourcequotas";
+const CLAIMS: &str = "persistentvolumeclaims";
+/// Amounts are counted in thousandths.
+const ONE: i64 = 1000;
+
+pub(crate) struct ResourceQuotas;
+
+/// What a key of `spec.hard` counts.
+enum Measure<'a> {
+    Pods,
+    /// `requests` or `limits`, and the resource.
+    Amount(&'a str, &'a str),
+    Storage,
+    LoadBalancers,
+    NodePorts,
+    Objects(&'a str),
+}
+
+impl<'a> Measure<'a> {
+    fn parse(key: &'a str) -> Option<Self> {
+        Some(match (key, key.split_once('.')) {
+            ("pods" | "count/pods", _) => Self::Pods,
+            ("cpu" | "memory" | "ephemeral-storage", _) => Self::Amount("requests", key),
+            ("requests.storage", _) => Self::Storage,
+            ("services.loadbalancers", _) => Self::LoadBalancers,
+            ("services.nodeports", _) => Self::NodePorts,
+            (_, Some((list @ ("requests" | "limits"), name))) => Self::Amount(list, name),
+            _ => match key.strip_prefix("count/") {
+                Some(kind) => Self::Objects(custom::built_in(kind).map_or(kind, |resource| resource.stored_as())),
+                None => Self::Objects(catalog::find("", "v1", key)?.plural),
+            },
+        })
+    }
+
+    fn depends_on(&self, plural: &str) -> bool {
+        match self {
+            Self::Pods | Self::Amount(..) => {
+                pod_specs::pointer(plural).is_some() || plural == "horizontalpodautoscalers"
+            }
+            Self::Storage => plural == CLAIMS,
+            Self::LoadBalancers | Self::NodePorts => plural == "services",
+            Self::Objects(counted) => plural == *counted,
+        }
+    }
+
+    /// `list` returns the namespace's stored objects of a kind.
+    fn used(&self, view: &View, list: &dyn Fn(&str) -> Vec<Value>) -> i64 {
+        let sum = |plural: &str, of: &dyn Fn(&Value) -> i64| list(plural).iter().map(of).fold(0, i64::saturating_add);
+        let of_pods = |of_one: &dyn Fn(&Value) -> i64| {
+            let autoscalers = list("horizontalpodautoscalers");
+            let sums = POD_SPECS.iter().map(|(plural, spec_at)| {
+                sum(plural, &|object| {
+                    object.pointer(spec_at).map_or(0, of_one).saturating_mul(most_pods(
+                        view,
+                        plural,
+                        object,
+                        &autoscalers,
+                    ))
+                })
+            });
+            sums.fold(0, i64::saturating_add)
+        };
+        match self {
+            Self::Pods => of_pods(&|_| ONE),
+            Self::Amount(side, name) => of_pods(&|pod| pod_specs::of_pod(pod, side, name).unwrap_or(0)),
+            Self::Storage => {
+                sum(CLAIMS, &|claim| pod_specs::amount(&claim["spec"], "requests", "storage").unwrap_or(0))
+            }
+            Self::LoadBalancers => {
+                sum("services", &|service| ONE * i64::from(service["spec"]["type"] == "LoadBalancer"))
+            }
+            Self::NodePorts => sum("services", &|service| {
+                service["spec"]["ports"].items().iter().filter(|port| port["nodePort"].is_number()).map(|_| ONE).sum()
+            }),
+            Self::Objects(plural) => sum(plural, &|_| ONE),
+        }
+    }
+}
+
+/// The pods that an object can have at once, without those of a surge.
+fn most_pods(view: &View, plural: &str, object: &Value, autoscalers: &[Value]) -> i64 {
+    let spec = &object["spec"];
+    let has_ended = || {
+        let service = names::service_of(view, &ObjectName::new(plural, object.namespace(), object.name()))?;
+        let mut tasks = view.tasks_of_service(&service.id);
+        let has_run =
+            plural == "pods" && service.spec.mode.is_job() && tasks.any(|task| task.status.state.is_terminal());
+        Some(has_run || view.workload_progress(&service.id)?.jobs.first()?.ended_at.is_some())
+    };
+    match plural {
+        "pods" | "jobs" if has_ended() == Some(true) => 0,
+        "jobs" => spec["parallelism"].as_i64().unwrap_or(1),
+        "cronjobs" => spec["jobTemplate"]["spec"]["parallelism"].as_i64().unwrap_or(1),
+        "daemonsets" => view.nodes_len() as i64,
+        _ => {
+            let is_target = |target: &Value| target["kind"] == object["kind"] && target["name"] == object.name();
+            let own = autoscalers.iter().filter(|autoscaler| is_target(&autoscaler["spec"]["scaleTargetRef"]));
+            own.filter_map(|autoscaler| autoscaler["spec"]["maxReplicas"].as_i64())
+                .fold(spec["replicas"].as_i64().unwrap_or(1), i64::max)
+        }
+    }
+}
+
+fn shown(millis: i64) -> String {
+    let units = [("Gi", ONE << 30), ("Mi", ONE << 20), ("", ONE)];
+    let fitting = units.into_iter().find(|(suffix, size)| millis % size == 0 && (millis > 0 || suffix.is_empty()));
+    fitting.map_or_else(|| format!("{millis}m"), |(suffix, size)| format!("{}{suffix}", millis / size))
+}
+
+/// Refuses a complete write that takes a namespace further beyond a quota.
+pub(crate) fn check(write: &Write<'_>) -> Result<(), Status> {
+    let (view, namespace) = (write.view, Some(write.name.namespace.as_str()));
+    let written = || write.objects.iter().filter_map(|(name, object)| Some((name, object.as_ref()?)));
+    for quota in documents::list(view, QUOTAS, namespace) {
+        let title = quota.name();
+        for (key, hard) in quota["spec"]["hard"].text_map() {
+            let Some(measure) =
+                Measure::parse(&key).filter(|measure| written().any(|(name, _)| measure.depends_on(&name.resource)))
+            else {
+                continue;
+            };
+            if let Measure::Amount(side, resource) = measure
+                && written()
+                    .filter_map(|(name, object)| new_pod_spec(view, name, object))
+                    .any(|pod| pod_specs::of_pod(pod, side, resource).is_none())
+            {
+                return Err(write.forbidden(format!("failed quota: {title}: must specify {key} for every container")));
+            }
+            let before = measure.used(view, &|plural| documents::list(view, plural, namespace));
+            let after = measure.used(view, &|plural| write.documents(plural, namespace));
+            if after > before.max(quantity::millis(&hard.as_str().into()).unwrap_or(i64::MAX)) {
+                let [more, used] = [after - before, before].map(shown);
+                return Err(write.forbidden(format!(
+                    "exceeded quota: {title}, requested: {key}={more}, used: {key}={used}, limited: {key}={hard}"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn new_pod_spec<'a>(view: &View, name: &ObjectName, object: &'a Value) -> Option<&'a Value> {
+    let spec_at = pod_specs::pointer(&name.resource)?;
+    let old = documents::get(view, &name.resource, &name.namespace, &name.name);
+    object
+        .pointer(spec_at)
+        .filter(|pod| old.is_none_or(|old| name.resource != "pods" && old.pointer(spec_at) != Some(pod)))
+}
+
+fn usage_cell(quota: &Value, of_limits: bool) -> Value {
+    let hard =
+        quota["status"]["hard"].text_map().into_iter().filter(|(key, _)| key.starts_with("limits.") == of_limits);
+    Vec::from_iter(hard.map(|(key, most)| format!("{key}: {}/{most}", quota["status"]["used"][&key].text())))
+        .join(", ")
+        .into()
+}
+
+impl Kind for ResourceQuotas {
+    fn resource(&self) -> &'static str {
+        QUOTAS
+    }
+
+    fn fields(&self) -> Fields {
+        &[
+            ("spec.hard", Use::Done),
+            ("spec.scopes spec.scopeSelector", Use::Refused("a quota counts all pods of its namespace")),
+        ]
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        match object["spec"]["hard"].text_map().keys().find(|key| Measure::parse(key).is_none()) {
+            Some(key) => Err(write.invalid(
+                format!("spec.hard[{key}]"),
+                "skep does not count this: use requests.NAME, limits.NAME or count/KIND",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn add_status(&self, view: &View, object: &mut Value) -> u64 {
+        let list = |plural: &str| documents::list(view, plural, Some(object.namespace()));
+        let hard = object["spec"]["hard"].text_map();
+        let used =
+            Value::from_iter(hard.keys().filter_map(|key| Some((key, shown(Measure::parse(key)?.used(view, &list))))));
+        object["status"] = json!({"hard": hard, "used": used});
+        0
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[
+            Column { name: "Request", is_wide: false, cell: |quota, _| usage_cell(quota, false) },
+            Column { name: "Limit", is_wide: false, cell: |quota, _| usage_cell(quota, true) },
+        ]
+    }
+}
