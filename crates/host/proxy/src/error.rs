@@ -11,6 +11,8 @@ pub enum Error {
     NoKey,
     #[error("there is no certificate")]
     NoCertificate,
+    #[error("the certificate cannot sign others: {0}")]
+    NoAuthority(&'static str),
     #[error("the key does not fit the first certificate: {0}")]
     KeyMismatch(rustls::Error),
     #[error(transparent)]

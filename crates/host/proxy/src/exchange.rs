@@ -16,6 +16,7 @@ use skep_routes::middleware::Retry;
 use skep_routes::path::split_host;
 use skep_routes::pod_calls::principal;
 use skep_routes::settings::{Listen, Side, TlsOptions};
+use skep_routes::variables::Variables;
 use tokio_util::sync::CancellationToken;
 
 use crate::share::Share;
@@ -79,6 +80,10 @@ pub(crate) fn parse_callee(server_name: &str) -> Option<(Ipv4Addr, &str)> {
 }
 
 impl Client {
+    pub(crate) fn variables<'a>(&self, uri: &'a http::Uri, headers: &'a HeaderMap) -> Variables<'a> {
+        Variables { uri, headers, is_tls: self.tls.is_some(), client: self.address.ip() }
+    }
+
     pub(crate) fn calling_service(&self) -> &str {
         self.caller.split('.').next().unwrap_or_default()
     }

@@ -125,3 +125,8 @@ pub(crate) fn convert(request: &mut Request, is_http2: bool, scheme: Scheme) {
         request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
 }
+
+/// Returns the host name by which a request is routed.
+pub(crate) fn host(head: &Parts) -> &str {
+    path::split_host(header::text(&head.headers, HOST)).0.trim_matches(['[', ']']).trim_end_matches('.')
+}

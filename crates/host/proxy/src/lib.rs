@@ -45,7 +45,7 @@ pub use error::Error;
 pub use metrics::{BUCKETS, Counts, RouterCounts};
 pub use proxy::Proxy;
 pub use table::Plan;
-pub use tls::{acme, authority, pem};
+pub use tls::{acme, authority, keys, pem, signing};
 pub use upstream::Sockets;
 
 pub use visit::{Visit, visit};

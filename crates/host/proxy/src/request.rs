@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST};
+use http::header::CONNECTION;
 use http::request::Parts;
 use http::{StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -23,6 +23,7 @@ use skep_routes::{dashboard, header, path};
 use crate::access_log::{Line, Log, Outcome};
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::{Client, Exchange};
+use crate::head::host;
 use crate::metrics::{CLIENT_CLOSED, Counts, method_label};
 use crate::table::{self, Plan, RouterState};
 use crate::tls::acme::CHALLENGE_PATH;
@@ -106,10 +107,6 @@ pub(crate) async fn serve(
         record.body = body;
         record
     }))
-}
-
-fn host(head: &Parts) -> &str {
-    path::split_host(header::text(&head.headers, HOST)).0.trim_matches(['[', ']']).trim_end_matches('.')
 }
 
 fn is_for_dashboard(Exchange { table, client, .. }: &Exchange<'_>, head: &Parts) -> bool {

@@ -6,8 +6,10 @@
 //! and reports their answers to [`Keeper::answered`].
 
 mod held;
+pub mod issuers;
 mod limits;
 mod renewal;
+pub mod requests;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -55,6 +57,8 @@ pub struct Facts<'a> {
 pub struct Order {
     pub name: String,
     pub issuer: Issuer,
+    /// Set if an object of the Kubernetes API asks. The other fields then only choose the lane and the limits.
+    pub job: Option<Box<requests::Job>>,
 }
 
 /// The reason why an order failed.
@@ -193,13 +197,22 @@ impl Keeper {
         let timed = wanted.into_iter().filter(|(name, _)| !self.is_proving(name)).map(|(name, issuer)| {
             let renewal = self.due_at(&name, &issuer, &held);
             let retry = retry_at(view, &name, &issuer);
-            let port_check = lacks_port(&issuer, facts).then(|| facts.now.plus(PORT_PAUSE));
+            let is_port_taken =
+                matches!(&issuer, Issuer::Acme(Resolver { challenge, .. }) if lacks_port(challenge, facts));
+            let port_check = is_port_taken.then(|| facts.now.plus(PORT_PAUSE));
             let rate_limit = usage.wait(view, &name, &issuer, facts.now).map(|wait| wait.until);
             let outage = self.outages.get(issuer.name()).copied();
             let start = [retry, port_check, rate_limit, outage].into_iter().flatten().fold(renewal, Timestamp::max);
-            (start, Order { name, issuer })
+            (start, Order { name, issuer, job: None })
         });
         let mut schedule: Schedule = timed.collect();
+        for (start, order) in requests::schedule(view, facts, &mut decision) {
+            if !self.is_proving(&order.name) {
+                let port_check = job_lacks_port(&order, facts).then(|| facts.now.plus(PORT_PAUSE));
+                let outage = self.outages.get(order.issuer.name()).copied();
+                schedule.push((port_check.into_iter().chain(outage).fold(start, Timestamp::max), order));
+            }
+        }
         schedule.sort_by_key(|(start, _)| *start);
         let (acme, own) = schedule.into_iter().partition(|(_, order)| matches!(order.issuer, Issuer::Acme(_)));
         self.start_own(own, facts.now, &mut decision);
@@ -297,13 +310,8 @@ pub fn outcome(
     let before = view.get::<Certificate>(&order.name).map(|stored| stored.status.clone()).unwrap_or_default();
     let status = match result.and_then(|bundle| check_new(order, bundle, facts).map_err(Refusal::from)) {
         Ok(bundle) => Issuance { issued: Some(Issued { issuer: issuer.clone(), bundle }), failure: None },
-        Err(Refusal { error, retry_after }) => {
-            let failure = FailedOrder {
-                count: before.failure.map_or(1, |earlier| earlier.count.saturating_add(1)),
-                error: error.replace(char::is_control, " ").chars().take(MAX_ERROR_LENGTH).collect(),
-                at: facts.now,
-                retry_after: retry_after.map(|pause| facts.now.plus(pause.min(MAX_RETRY_AFTER))),
-            };
+        Err(refusal) => {
+            let failure = failed_order(before.failure.as_ref(), refusal, facts.now);
             Issuance { issued: before.issued, failure: Some(failure) }
         }
     };
@@ -312,6 +320,15 @@ pub fn outcome(
     let owner = service.map(|service| Owner::Service(service.id.clone()));
     let failure = status.failure.clone();
     (view.put(Resource::with_status(&order.name, Certificate { issuer }, status).owned_by(owner)), failure)
+}
+
+fn failed_order(earlier: Option<&FailedOrder>, Refusal { error, retry_after }: Refusal, now: Timestamp) -> FailedOrder {
+    FailedOrder {
+        count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),
+        error: error.replace(char::is_control, " ").chars().take(MAX_ERROR_LENGTH).collect(),
+        at: now,
+        retry_after: retry_after.map(|pause| now.plus(pause.min(MAX_RETRY_AFTER))),
+    }
 }
 
 /// Refuses a certificate that is due at once, because its name would be ordered again without end.
@@ -330,16 +347,27 @@ fn retry_at(view: &View, name: &str, issuer: &Issuer) -> Option<Timestamp> {
     // Older releases did not record which authority had failed.
     let is_same_authority = stored.spec.issuer.is_empty() || stored.spec.issuer == issuer.name();
     let failure = stored.status.failure.as_ref().filter(|_| is_same_authority)?;
-    Some(failure.at.plus(retry_delay(failure.count)).max(failure.retry_after.unwrap_or_default()))
+    Some(next_try(failure))
+}
+
+fn next_try(failure: &FailedOrder) -> Timestamp {
+    failure.at.plus(retry_delay(failure.count)).max(failure.retry_after.unwrap_or_default())
 }
 
 /// Without its port a challenge fails, and that counts against the authority's rate limit.
-fn lacks_port(issuer: &Issuer, facts: Facts<'_>) -> bool {
-    match issuer {
-        Issuer::Acme(Resolver { challenge: ChallengeType::Http, .. }) => (facts.lacks_port)(80),
-        Issuer::Acme(Resolver { challenge: ChallengeType::TlsAlpn, .. }) => (facts.lacks_port)(443),
-        _ => false,
+fn lacks_port(challenge: &ChallengeType, facts: Facts<'_>) -> bool {
+    match challenge {
+        ChallengeType::Http => (facts.lacks_port)(80),
+        ChallengeType::TlsAlpn => (facts.lacks_port)(443),
+        ChallengeType::Dns(_) => false,
     }
+}
+
+fn job_lacks_port(order: &Order, facts: Facts<'_>) -> bool {
+    let Some(issuers::Signatory::Acme { names, .. }) = order.job.as_ref().map(|job| &job.signatory) else {
+        return false;
+    };
+    names.iter().any(|(_, challenge)| lacks_port(challenge, facts))
 }
 
 /// Removes failures of names that are not due, and certificates of names that are not wanted. Those for public names

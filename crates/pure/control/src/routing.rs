@@ -1,6 +1,7 @@
 //! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
 
 pub mod containers;
+pub mod external_names;
 pub(crate) mod pod_calls;
 pub(crate) mod route_sets;
 

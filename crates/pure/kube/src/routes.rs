@@ -1,8 +1,9 @@
-//! Ingress, the Gateway API and Istio's kinds, compiled to route sets for the swarm's one proxy.
+//! Ingress, the Gateway API and the kinds of Istio, Traefik and cert-manager, compiled for the swarm's one proxy.
 
 mod admission;
 mod annotations;
 mod attachment;
+pub(crate) mod cert_manager;
 mod classes;
 mod gateway;
 mod gateway_routes;
@@ -15,8 +16,10 @@ mod rules;
 mod status;
 #[cfg(test)]
 mod tests;
+pub(crate) mod traefik;
 mod values;
 
+pub(crate) use self::admission::note_external_name;
 pub(crate) use self::classes::{GatewayClasses, IngressClasses};
 pub(crate) use self::gateway::Gateways;
 pub(crate) use self::gateway_routes::GatewayRoutes;

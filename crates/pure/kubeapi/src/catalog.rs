@@ -33,6 +33,7 @@ const AUTHORIZATION: GroupVersion = ("authorization.k8s.io", "v1");
 const AUTOSCALING: GroupVersion = ("autoscaling", "v2");
 const AUTOSCALING_V1: GroupVersion = (AUTOSCALING.0, "v1");
 const BATCH: GroupVersion = ("batch", "v1");
+const CERT_MANAGER: GroupVersion = ("cert-manager.io", "v1");
 const GATEWAY: GroupVersion = ("gateway.networking.k8s.io", "v1");
 const GATEWAY_BETA: GroupVersion = (GATEWAY.0, "v1beta1");
 const GATEWAY_ALPHA: GroupVersion = (GATEWAY.0, "v1alpha2");
@@ -47,6 +48,8 @@ const NETWORKING: GroupVersion = ("networking.k8s.io", "v1");
 const POLICY: GroupVersion = ("policy", "v1");
 const RBAC: GroupVersion = ("rbac.authorization.k8s.io", "v1");
 const STORAGE: GroupVersion = ("storage.k8s.io", "v1");
+const TRAEFIK: GroupVersion = ("traefik.io", "v1alpha1");
+const OLD_TRAEFIK: GroupVersion = ("traefik.containo.us", "v1alpha1");
 
 const STATUS: &[&str] = &["status"];
 const SCALED: &[&str] = &["scale", "status"];
@@ -60,6 +63,9 @@ const NO_ENTRIES: &str = "pods call other servers directly: limit that with a Ne
 const NO_SIDECARS: &str = "skep runs no Envoy: route with a VirtualService, and limit calls with a NetworkPolicy";
 const NO_MACHINES: &str = "skep's proxies serve only pods: reach another machine through a Service with Endpoints";
 const NO_TELEMETRY: &str = "skep runs no Envoy: configure the access log of its proxy with `skep proxy set`";
+const NO_UDP: &str = "skep's proxy takes no UDP: use a Service of the type LoadBalancer";
+const NO_TCP_TRANSPORTS: &str = "skep's proxy opens plain TCP connections: use tls.passthrough for a pod with TLS";
+const NO_REQUESTS: &str = "skep signs only keys that it makes itself: use a Certificate";
 const NO_TOKENS: &str = "skep checks no JWTs: use the application, or the annotation auth-url of an Ingress";
 
 /// See [`Resource::stored_as`].
@@ -157,6 +163,29 @@ pub static ALL: &[Resource] = &[
     namespaced(ISTIO_TELEMETRY, "telemetries", "Telemetry").refused(NO_TELEMETRY),
     namespaced((ISTIO_TELEMETRY.0, "v1alpha1"), "telemetries", "Telemetry").refused(NO_TELEMETRY),
     namespaced(("extensions.istio.io", "v1alpha1"), "wasmplugins", "WasmPlugin").refused(NO_SIDECARS),
+    namespaced(CERT_MANAGER, "certificates", "Certificate").short("cert").with(STATUS),
+    global(CERT_MANAGER, "clusterissuers", "ClusterIssuer").short("ciss").with(STATUS),
+    namespaced(CERT_MANAGER, "issuers", "Issuer").short("iss").with(STATUS),
+    namespaced(CERT_MANAGER, "certificaterequests", "CertificateRequest").refused(NO_REQUESTS),
+    namespaced(TRAEFIK, "ingressroutes", "IngressRoute"),
+    namespaced(TRAEFIK, "ingressroutetcps", "IngressRouteTCP"),
+    namespaced(TRAEFIK, "middlewares", "Middleware"),
+    namespaced(TRAEFIK, "middlewaretcps", "MiddlewareTCP"),
+    namespaced(TRAEFIK, "serverstransports", "ServersTransport"),
+    namespaced(TRAEFIK, "tlsoptions", "TLSOption"),
+    namespaced(TRAEFIK, "tlsstores", "TLSStore"),
+    namespaced(TRAEFIK, "traefikservices", "TraefikService"),
+    namespaced(TRAEFIK, "ingressrouteudps", "IngressRouteUDP").refused(NO_UDP),
+    namespaced(TRAEFIK, "serverstransporttcps", "ServersTransportTCP").refused(NO_TCP_TRANSPORTS),
+    namespaced(OLD_TRAEFIK, "ingressroutes", "IngressRoute"),
+    namespaced(OLD_TRAEFIK, "ingressroutetcps", "IngressRouteTCP"),
+    namespaced(OLD_TRAEFIK, "middlewares", "Middleware"),
+    namespaced(OLD_TRAEFIK, "middlewaretcps", "MiddlewareTCP"),
+    namespaced(OLD_TRAEFIK, "serverstransports", "ServersTransport"),
+    namespaced(OLD_TRAEFIK, "tlsoptions", "TLSOption"),
+    namespaced(OLD_TRAEFIK, "tlsstores", "TLSStore"),
+    namespaced(OLD_TRAEFIK, "traefikservices", "TraefikService"),
+    namespaced(OLD_TRAEFIK, "ingressrouteudps", "IngressRouteUDP").refused(NO_UDP),
     global(METRICS, "nodes", "NodeMetrics"),
     namespaced(METRICS, "pods", "PodMetrics"),
     namespaced(CORE, "limitranges", "LimitRange").short("limits"),
@@ -240,7 +269,7 @@ impl Resource {
 
     /// Whether it is a custom resource in Kubernetes, which takes no strategic patches.
     pub fn is_custom(&self) -> bool {
-        [GATEWAY.0, ISTIO.0, ISTIO_SECURITY.0].contains(&self.group)
+        [GATEWAY.0, ISTIO.0, ISTIO_SECURITY.0, CERT_MANAGER.0, TRAEFIK.0, OLD_TRAEFIK.0].contains(&self.group)
     }
 
     pub fn verbs(&self) -> &'static [&'static str] {

@@ -18,6 +18,8 @@ pub struct Config {
     /// Names that need a certificate, each with its resolver.
     pub certificates: BTreeMap<String, String>,
     pub problems: BTreeSet<Problem>,
+    /// The texts of those problems that disable nothing.
+    pub(crate) warnings: BTreeSet<String>,
     /// True if some router keeps requests out. Only then are the other readings of a path looked at.
     pub(crate) has_guards: bool,
     /// Port and domain of the dashboard, if it is served. The domain may be empty.

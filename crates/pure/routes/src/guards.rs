@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::config::{Config, EntryPoint, Router};
+use crate::config::{Config, EntryPoint, Router, Traffic};
 use crate::middleware::Middleware;
 use crate::path::other_readings;
 use crate::rule::Subject;
@@ -54,6 +54,19 @@ impl Config {
         };
         is_guarded(subject.path, true)
             || other_readings(subject.path).iter().any(|path| is_guarded(path, false) || is_guarded(path, true))
+    }
+
+    /// Returns the router that answers for an authentication server at a path of the request's own host. A router for
+    /// the whole host is none: it gets the path when the server's route is missing, and may answer anything with 200.
+    pub fn authenticator(&self, entry_point: &str, traffic: Traffic, subject: &Subject<'_>) -> Option<usize> {
+        let asks_in_turn = |middleware: &Arc<Middleware>| matches!(&**middleware, Middleware::ForwardAuth(auth) if auth.is_on_own_host());
+        let find = |entry_point: &str, traffic| {
+            let position = self.route(self.entry_points.get(entry_point)?, traffic, subject)?;
+            let router = &self.routers[position];
+            let takes_all = router.rule.matches(&Subject { path: "/", ..*subject });
+            (!takes_all && !router.middlewares.iter().any(asks_in_turn)).then_some(position)
+        };
+        find(entry_point, traffic).or_else(|| find(self.settings.entry_point("https").ok()?.0, Traffic::Https))
     }
 
     fn share_a_server(&self, one: &Router, other: &Router) -> bool {

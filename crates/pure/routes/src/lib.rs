@@ -24,6 +24,7 @@ pub mod selection;
 pub mod service;
 pub mod settings;
 pub mod unneeded;
+pub mod variables;
 
 mod compile;
 pub mod dashboard;
@@ -34,7 +35,7 @@ mod guards;
 mod harmless;
 mod options;
 
-pub use compile::{check_labels, check_route, compile};
+pub use compile::{OBJECT_PROVIDER, check_definitions, check_labels, check_route, compile};
 
 /// Contents of secrets, by name. Where Traefik's options name a file, skep reads the secret of that name.
 pub type Files = std::collections::BTreeMap<String, String>;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use skep_model::Labels;
+use skep_model::certificate_request::KeyType;
 
 use crate::options::Options;
 use crate::{Files, Result};
@@ -33,16 +34,6 @@ pub struct Resolver {
     pub preferred_chain: Option<String>,
     /// The kind of certificate to order, such as `shortlived`.
     pub profile: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum KeyType {
-    Ec256,
-    Ec384,
-    Rsa2048,
-    Rsa3072,
-    Rsa4096,
-    Rsa8192,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -105,6 +96,13 @@ pub struct Credential(pub String);
 impl fmt::Debug for Credential {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(HIDDEN)
+    }
+}
+
+impl Resolver {
+    /// Reads the options that the settings have below `certificatesresolvers.NAME.acme`.
+    pub fn parse(options: &Labels) -> Result<Self> {
+        Options::new(options).read(|options| resolver(options, &Files::new()))
     }
 }
 

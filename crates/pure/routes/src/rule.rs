@@ -181,6 +181,12 @@ impl Rule {
         Self::parse(text, Scope::Http).map(|rule| rule.hosts().cloned().collect()).unwrap_or_default()
     }
 
+    /// Returns the only hosts for which the rule of an HTTP or TCP router holds, or `None` if it may hold for others.
+    pub fn exact_hosts_in(text: &str) -> Option<Vec<String>> {
+        let rule = Self::parse(text, Scope::Http).or_else(|_| Self::parse(text, Scope::Tcp)).ok()?;
+        rule.requires_exact_host().then(|| rule.hosts().cloned().collect())
+    }
+
     /// The names that a certificate for this rule needs.
     pub fn hosts(&self) -> impl Iterator<Item = &String> {
         self.0.calls().into_iter().filter_map(|matcher| match matcher {

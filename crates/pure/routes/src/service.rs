@@ -31,6 +31,8 @@ pub struct Balancer {
     /// True if the `Host` header is replaced by the server's address (`passHostHeader=false`).
     pub replaces_host: bool,
     pub sticky: Option<Sticky>,
+    /// See [`skep_model::route_set::HostRoute::hash_by`].
+    pub hash_by: Option<String>,
 }
 
 #[derive(Clone, PartialEq)]

@@ -172,6 +172,21 @@ impl Settings {
         ]
     }
 
+    /// Moves the TLS options and the transports out of an object's definitions, and returns their problems. The default
+    /// TLS options add to those in `labels`, the settings.
+    pub(crate) fn adopt(&mut self, labels: &Labels, definitions: &mut Options, files: &Files) -> Vec<String> {
+        let mut problems = Vec::new();
+        let mut tls = definitions.named("tls.options");
+        if let Some(default) = tls.get_mut(DEFAULT) {
+            Options::new(labels).map("tls.options.default").iter().for_each(|(key, value)| default.set(key, value));
+            self.tls_options.remove(DEFAULT);
+        }
+        self.tls_options.extend(each(tls, &mut problems, |section| tls_options(section, files)));
+        let transports = definitions.named("http.serverstransports");
+        self.transports.extend(each(transports, &mut problems, |section| transport(section, files)));
+        problems
+    }
+
     /// Finds an entry point by its own name, or by a usual name of its port.
     pub(crate) fn entry_point(&self, name: &str) -> Result<(&String, &Listen)> {
         let name = name.to_lowercase();

@@ -1,4 +1,4 @@
-//! Certificates for Ingresses from pebble, the test server of Let's Encrypt.
+//! Certificates from pebble, the test server of Let's Encrypt, and the kinds of cert-manager and Traefik.
 
 use serde_json::json;
 use skep_e2e::Following;
@@ -57,4 +57,38 @@ fn an_ingress_gets_its_certificate_from_the_resolver_that_its_issuer_names() {
     let is_checked_by_http = |name: &str| log.contains(&format!("http://{name}.test:80/.well-known/acme-challenge/"));
     assert!(is_checked_by_http("named") && !is_checked_by_http("plain"), "{log}");
     assert_eq!(log.matches("Issued certificate").count(), 2, "{log}");
+}
+
+#[test]
+fn the_kinds_of_cert_manager_and_traefik_work_without_their_operators() {
+    let cluster = Cluster::new(1, 1);
+    let _servers = start_pebble(&cluster);
+    let manifests = include_str!("built_in_kinds.yaml").replace("MACHINE", &cluster.lab.machine_address().to_string());
+    cluster.apply(&manifests.replace("BUNDLE", cluster.sh("base64 -w0 ca.pem").ok().trim()));
+    cluster.apply(&application("blue", 8080));
+    cluster.sh("kubectl scale deploy/blue --replicas 2").ok();
+    cluster.sh("kubectl wait --for condition=Ready --timeout 90s clusterissuers,issuers,certificates,pods --all").ok();
+
+    // A pod has the client's certificate, with the key in cert-manager's encoding.
+    cluster.sh("for file in ca.crt tls.crt tls.key; do kubectl exec client -- cat /tls/$file >$file; done").ok();
+    cluster.says("head -1 tls.key", "BEGIN EC PRIVATE KEY");
+    cluster.says("openssl x509 -in tls.crt -noout -subject -nameopt compat", "/O=shop/CN=ann");
+    cluster.soon("get --cacert ca.crt --cert tls.crt --key tls.key https://private.test", "blue");
+    assert!(!cluster.sh("get --cacert ca.crt https://private.test").stdout.contains("blue"));
+
+    // One order has both names. The Ingress asks the IngressRoute about its clients, and leads to an external name.
+    let get = "TO=$NODE2 get -i --cacert root.pem";
+    cluster.soon(&format!("{get} -u ann:word https://shop.test/auth/x"), "GET /x");
+    cluster.says(&format!("{get} -u ann:wrong https://shop.test/page"), " 401");
+    cluster.says(&format!("{get} -u ann:word https://shop.test/page"), "GET /page");
+    cluster.says(&format!("{get} https://www.shop.test/page"), "https://shop.test/page");
+    let pods_for = |query| format!("{get} -u ann:word 'https://shop.test/?{query}' | grep ^Hostname | sort -u | wc -l");
+    cluster.soon(&pods_for("user=[1-30]"), "2");
+    cluster.says(&pods_for("user=1&page=[1-10]"), "1");
+    cluster.sh("kubectl delete middlewares.traefik.io password").ok();
+    cluster.soon(&format!("{get} -u ann:word https://shop.test/page"), " 500");
+
+    cluster.sh("kubectl delete secret client").ok();
+    cluster.soon("kubectl exec client -- cat /tls/tls.crt >new.crt; cmp tls.crt new.crt || true", "differ");
+    cluster.says("openssl verify -CAfile ca.crt new.crt", "OK");
 }

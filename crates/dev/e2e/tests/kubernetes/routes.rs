@@ -107,6 +107,7 @@ fn guard_by_annotations(cluster: &Cluster) {
     assert!(refused.code != 0 && refused.stderr.contains("configuration-snippet"), "{refused:?}");
     annotate(cluster, "basic", &["auth-type=basic", "auth-secret=users", "proxy-body-size=4"]).ok();
     annotate(cluster, "office", &["whitelist-source-range=192.0.2.0/24"]).ok();
+    annotate(cluster, "banned", &["denylist-source-range=0.0.0.0/0"]).ok();
     annotate(cluster, "open", &["auth-url=http://green.default.svc.cluster.local/check"]).ok();
     // The route with a password stands in for a server that knows nobody.
     let own_address = cluster.lab.address(1);
@@ -115,6 +116,7 @@ fn guard_by_annotations(cluster: &Cluster) {
 
     cluster.soon("get open.test", "blue");
     cluster.says("get -i office.test", " 403");
+    cluster.says("get -i banned.test", " 403");
     cluster.says("get -i basic.test", " 404");
     cluster.sh("kubectl create secret generic users --from-literal auth=ann:$(openssl passwd -apr1 word)").ok();
     cluster.soon("get -i basic.test", " 401");

@@ -64,10 +64,15 @@ pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut re
             ServiceKind::Balancer(options) => {
                 let asked = cookie(request.headers(), options.sticky.as_ref());
                 let balancer = &table.balancers[service];
+                let preferred = asked.or_else(|| {
+                    let template = options.hash_by.as_ref()?;
+                    balancer.id_for(&exchange.client.variables(request.uri(), request.headers()).expand(template)?)
+                });
                 let mut metered = Metered::of(balancer, exchange.client.address.ip());
                 metered.iter_mut().for_each(|metered| metered.look_at(&mut request));
                 let response =
-                    attempts::send(exchange, balancer, &mut metered, options.replaces_host, asked, &mut request).await;
+                    attempts::send(exchange, balancer, &mut metered, options.replaces_host, preferred, &mut request)
+                        .await;
                 if let Some(mut metered) = metered {
                     exchange
                         .backend

@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
 use sha_crypt::{PasswordVerifier, ShaCrypt};
 use skep_os::locked;
+use skep_routes::middleware::PLAIN;
 use tokio::sync::Semaphore;
 
 /// Longer passwords are refused unchecked, because the time that MD5-crypt takes grows with their length.
@@ -50,6 +51,9 @@ pub(super) async fn verify(user: &str, password: &str, hash: &str) -> bool {
 fn matches(password: &str, hash: &str) -> bool {
     match (hash.strip_prefix("{SHA}"), &hash.split('$').collect::<Vec<_>>()[..]) {
         _ if password.len() > MAX_PASSWORD_BYTES => false,
+        _ if let Some(digits) = hash.strip_prefix(PLAIN) => {
+            is_equal(&fingerprint(digits), &fingerprint(&hex::encode(password)))
+        }
         (Some(sum), _) => {
             let sha1 = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
             is_equal(sum, &BASE64_STANDARD.encode(sha1))

@@ -2,11 +2,14 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, StatusCode, Uri};
+use skep_routes::config::Traffic;
 use skep_routes::header;
 use skep_routes::middleware::ForwardAuth;
+use skep_routes::rule::Subject;
 
 use crate::body::{self, Request, Response};
 use crate::exchange::Exchange;
@@ -22,9 +25,9 @@ fn get_with_headers_of(head: &Parts) -> Request {
 }
 
 /// Returns the request that asks the authentication server about a client's request.
-fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Request {
+fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Option<Request> {
     let mut request = get_with_headers_of(head);
-    *request.uri_mut() = options.url.path_and_query().cloned().map(Into::into).unwrap_or_default();
+    *request.uri_mut() = options.target(&exchange.client.variables(&head.uri, &head.headers))?;
     if options.keeps_method {
         *request.method_mut() = head.method.clone();
     }
@@ -56,9 +59,39 @@ fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Req
     if !options.trusts_forwarded {
         headers.remove(header::FORWARDED_FOR);
     }
-    exchange.client.append_address(headers);
-    header::set(headers, HOST, options.url.authority().map_or("", |host| host.as_str()));
-    request
+    if !options.is_on_own_host() {
+        exchange.client.append_address(headers);
+        header::set(headers, HOST, options.url.authority().map_or("", |host| host.as_str()));
+    } else if options.url.scheme_str() == Some("https") {
+        header::set(headers, HeaderName::from_static("x-forwarded-proto"), "https");
+    }
+    Some(request)
+}
+
+/// Returns the authentication server's response, if it gives one. The future is boxed because it runs middlewares.
+fn ask<'a>(exchange: &'a Exchange<'_>, options: &'a ForwardAuth, head: &Parts) -> BoxFuture<'a, Option<Response>> {
+    let request = question(exchange, options, head);
+    let mut own = Exchange::new(exchange.table, exchange.client);
+    Box::pin(async move {
+        let response = if options.is_on_own_host() {
+            let (head, body) = request?.into_parts();
+            let (router, service) = authenticator(&own, &head)?;
+            super::run(&mut own, router, service, head, body).await
+        } else {
+            forward::send(&mut own, options.service, request?).await
+        };
+        (!own.is_unanswered).then_some(response)
+    })
+}
+
+/// Returns the router and the service that take a question to the request's own host.
+fn authenticator(Exchange { table, client, .. }: &Exchange<'_>, question: &Parts) -> Option<(usize, usize)> {
+    let host = crate::head::host(question).to_ascii_lowercase();
+    let path = skep_routes::path::decode(question.uri.path());
+    let subject = Subject { path: &path, request: Some(question), ..Subject::new(&host, client.address.ip()) };
+    let traffic = if client.tls.is_some() { Traffic::Https } else { Traffic::Http };
+    let router = table.plan.config.authenticator(&client.entry_point, traffic, &subject)?;
+    Some((router, table.plan.config.routers[router].service?))
 }
 
 /// Asks the authentication server. Returns `Continue` with the cookies to set for the client, or `Break` with the
@@ -68,14 +101,11 @@ pub(super) async fn authorize(
     options: &ForwardAuth,
     head: &mut Parts,
 ) -> ControlFlow<Response, Vec<HeaderValue>> {
-    let mut own = Exchange::new(exchange.table, exchange.client);
-    let mut response = forward::send(&mut own, options.service, question(exchange, options, head)).await;
-    if own.is_unanswered {
+    let Some(mut response) = ask(exchange, options, head).await else {
         return Break(body::answer(StatusCode::INTERNAL_SERVER_ERROR, ""));
-    }
-    let scheme = if exchange.client.tls.is_some() { "https" } else { "http" };
+    };
     if response.status() == StatusCode::UNAUTHORIZED
-        && let Some(url) = options.sign_in_location(scheme, header::text(&head.headers, HOST), &head.uri.to_string())
+        && let Some(url) = options.sign_in_location(&exchange.client.variables(&head.uri, &head.headers))
     {
         let mut redirect = body::status(StatusCode::FOUND);
         header::set(redirect.headers_mut(), LOCATION, &url);
@@ -84,6 +114,7 @@ pub(super) async fn authorize(
     if !response.status().is_success() {
         let location = header::text(response.headers(), LOCATION);
         if !options.keeps_location
+            && !options.is_on_own_host()
             && !location.is_empty()
             && let Ok(absolute) = reqwest::Url::parse(&options.url.to_string()).and_then(|base| base.join(location))
         {

@@ -10,25 +10,24 @@ mod rfc2136;
 mod tests;
 mod transport;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use aws_lc_rs::encoding::AsDer;
-use aws_lc_rs::rsa::KeySize;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder, Order,
     OrderStatus, RetryPolicy,
 };
-use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
-use skep_routes::resolver::{Challenge, KeyType, Resolver};
+use rcgen::{CertificateParams, CustomExtension, DistinguishedName, DnType};
+use skep_routes::resolver::{Challenge, Resolver};
 
 use self::action::Action;
 use self::dns::DnsRecord;
 use self::lookup::Lookup;
 pub use self::renewal::{RenewalInformation, renewal_information};
 use self::transport::Http;
-use super::{authority, pem};
+use super::{authority, keys, pem};
 pub use crate::error::Throttled;
 use crate::{Error, boxed};
 
@@ -39,6 +38,17 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::f
 /// Callback that sends the answer to a challenge to all proxies. It takes the path or name that the ACME server will
 /// ask for, and the answer.
 pub type Publish<'a> = dyn Fn(String, String) -> BoxFuture<'a, Result<(), Error>> + Sync + 'a;
+
+/// The content of an order.
+pub struct Wanted<'a> {
+    /// Host names and addresses, each with the challenge that proves it.
+    pub names: &'a [(String, Challenge)],
+    pub common_name: Option<&'a str>,
+    /// The private key as PEM.
+    pub key: &'a str,
+    /// The chain that the order renews.
+    pub replaced: Option<&'a str>,
+}
 
 /// Creates an account, and returns its credentials.
 #[boxed]
@@ -64,68 +74,63 @@ pub fn is_account_unknown(error: &Error) -> bool {
     problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
 }
 
-/// Orders a certificate for `name`, and returns its key and chain as PEM. `replaced` is the chain that it renews.
+/// Orders a certificate, and returns its chain as PEM.
 #[boxed]
 pub async fn order<'a>(
     resolver: &Resolver,
     credentials: &str,
-    name: &str,
-    replaced: Option<&str>,
+    wanted: &Wanted<'_>,
     publish: &Publish<'a>,
 ) -> Result<String, Error> {
     let http = Http::new(&resolver.roots)?;
     let builder = Account::builder_with_http(Box::new(http.clone()));
     let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
-    let mut order = place(&account, name, resolver.profile.as_deref(), replaced).await?;
-    let mut record = None;
-    let proved = prove(&mut order, &resolver.challenge, name, publish, &mut record).await;
-    if let Some(record) = record
-        && let Err(error) = record.apply(Action::Cleanup).await
-    {
-        tracing::warn!(name, %error, "cannot remove the DNS record of a challenge");
+    let names = Vec::from_iter(wanted.names.iter().map(|(name, _)| name.clone()));
+    let key = keys::read(wanted.key)?;
+    let mut order = place(&account, &names, resolver.profile.as_deref(), wanted.replaced).await?;
+    let mut records = Vec::new();
+    let proved = prove(&mut order, wanted.names, publish, &mut records).await;
+    for record in records {
+        if let Err(error) = record.apply(Action::Cleanup).await {
+            tracing::warn!(?names, %error, "cannot remove the DNS record of a challenge");
+        }
     }
     proved?;
-    let key_type = resolver.key_type;
-    let key = skep_os::blocking(move || generate_key(key_type)).await?;
-    let mut parameters = CertificateParams::new([name.to_owned()])?;
+
+    let mut parameters = CertificateParams::new(names.clone())?;
     parameters.distinguished_name = DistinguishedName::new();
+    if let Some(name) = wanted.common_name {
+        parameters.distinguished_name.push(DnType::CommonName, name);
+    }
     order.finalize_csr(parameters.serialize_request(&key)?.der()).await?;
     let mut chain = order.poll_certificate(&POLLING).await?;
     if let Some(root) = resolver.preferred_chain.as_ref().filter(|root| root_name(&chain).as_ref() != Some(root)) {
         match alternate_chain(&account, &http, root).await {
             Some(preferred) => chain = preferred,
-            None => tracing::warn!(name, root, "the ACME server offers no chain to the root of preferredChain"),
+            None => tracing::warn!(?names, root, "the ACME server offers no chain to the root of preferredChain"),
         }
     }
-    Ok(key.serialize_pem() + &chain)
+    Ok(chain)
 }
 
 /// Places an order. One that names the certificate that it replaces is exempt from rate limits.
-async fn place(account: &Account, name: &str, profile: Option<&str>, replaced: Option<&str>) -> Result<Order, Error> {
-    let identifiers = [name.parse().map_or_else(|_| Identifier::Dns(name.to_owned()), Identifier::Ip)];
+async fn place(
+    account: &Account,
+    names: &[String],
+    profile: Option<&str>,
+    replaced: Option<&str>,
+) -> Result<Order, Error> {
+    let identifier = |name: &String| name.parse().map_or_else(|_| Identifier::Dns(name.clone()), Identifier::Ip);
+    let identifiers = Vec::from_iter(names.iter().map(identifier));
     let wanted = || profile.into_iter().fold(NewOrder::new(&identifiers), NewOrder::profile);
     if let Some(id) = replaced.and_then(renewal::identifier) {
         match account.new_order(&wanted().replaces(id)).await.map_err(Error::from) {
             // The server has no ARI, or the certificate is another account's, or it was replaced already.
-            Err(Error::Acme(error)) => tracing::debug!(name, %error, "ordering without naming the old certificate"),
+            Err(Error::Acme(error)) => tracing::debug!(?names, %error, "ordering without naming the old certificate"),
             placed => return placed,
         }
     }
     Ok(account.new_order(&wanted()).await?)
-}
-
-/// Blocks, for RSA up to many seconds.
-fn generate_key(key_type: KeyType) -> Result<KeyPair, rcgen::Error> {
-    let size = match key_type {
-        KeyType::Ec256 => return KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
-        KeyType::Ec384 => return KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
-        KeyType::Rsa2048 => KeySize::Rsa2048,
-        KeyType::Rsa3072 => KeySize::Rsa3072,
-        KeyType::Rsa4096 => KeySize::Rsa4096,
-        KeyType::Rsa8192 => KeySize::Rsa8192,
-    };
-    let der = aws_lc_rs::rsa::KeyPair::generate(size).and_then(|key| key.as_der());
-    KeyPair::try_from(der.map_err(|_| rcgen::Error::KeyGenerationUnavailable)?.as_ref())
 }
 
 /// Returns the common name of the issuer of a chain's last certificate.
@@ -148,53 +153,89 @@ async fn alternate_chain(account: &Account, http: &Http, root: &str) -> Option<S
     None
 }
 
-/// Answers the order's challenge and waits for the verdict. A DNS challenge stores its record in `record`, which the
-/// caller must remove from DNS, also after an error.
+/// Finds one of the order's names. Nothing is proved for another name that the server asks for.
+fn challenge_for<'a>(names: &'a [(String, Challenge)], name: &str) -> Result<(&'a Challenge, ChallengeType), Error> {
+    let plain = |name: &str| {
+        name.parse::<IpAddr>().map_or_else(|_| name.trim_start_matches("*.").to_lowercase(), |ip| ip.to_string())
+    };
+    let exact = names.iter().find(|(own, _)| own == name);
+    let (_, how) =
+        exact.or_else(|| names.iter().find(|(own, _)| plain(own) == plain(name))).ok_or(Error::NoAuthorization)?;
+    let kind = match how {
+        Challenge::Http => ChallengeType::Http01,
+        Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
+        Challenge::Dns(_) => ChallengeType::Dns01,
+    };
+    Ok((how, kind))
+}
+
+/// Answers the order's challenges and waits for the verdict. The caller must remove the `records` from DNS, also after
+/// an error.
 async fn prove<'a>(
     order: &mut Order,
-    how: &'a Challenge,
-    name: &str,
+    names: &'a [(String, Challenge)],
     publish: &Publish<'_>,
-    record: &mut Option<DnsRecord<'a>>,
+    records: &mut Vec<DnsRecord<'a>>,
+) -> Result<(), Error> {
+    // A wildcard and its domain share a record, so the server may look only when all answers are there.
+    present(order, names, publish, records).await?;
+    if join_all(records.iter().map(DnsRecord::spread)).await.contains(&false) {
+        let name = names.first().map(|(name, _)| name);
+        tracing::warn!(name, "the zone's name servers did not show the record of a challenge; trying anyway");
+    }
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        if authorization.status == AuthorizationStatus::Pending {
+            let (_, kind) = challenge_for(names, &authorization.identifier().to_string())?;
+            authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?.set_ready().await?;
+        }
+    }
+    if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
+        return Ok(());
+    }
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        if let Some(problem) =
+            authorization.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone())
+        {
+            return Err(Error::ChallengeFailed(Box::new(problem)));
+        }
+    }
+    Err(Error::OrderRefused)
+}
+
+/// Puts the answer to each open challenge where the server will look for it.
+async fn present<'a>(
+    order: &mut Order,
+    names: &'a [(String, Challenge)],
+    publish: &Publish<'_>,
+    records: &mut Vec<DnsRecord<'a>>,
 ) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
-    let mut authorization = authorizations.next().await.ok_or(Error::NoAuthorization)??;
-    if authorization.status == AuthorizationStatus::Pending {
-        let kind = match how {
-            Challenge::Http => ChallengeType::Http01,
-            Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
-            Challenge::Dns(_) => ChallengeType::Dns01,
-        };
-        let mut challenge = authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?;
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        if authorization.status != AuthorizationStatus::Pending {
+            continue;
+        }
+        let name = authorization.identifier().to_string();
+        let (how, kind) = challenge_for(names, &name)?;
+        let challenge = authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?;
         let answer = challenge.key_authorization();
         match how {
             Challenge::Http => {
                 publish(format!("{CHALLENGE_PATH}{}", challenge.token), answer.as_str().to_owned()).await?
             }
             Challenge::TlsAlpn => {
-                let mut parameters = CertificateParams::new([name.to_owned()])?;
+                let mut parameters = CertificateParams::new([name.clone()])?;
                 parameters.custom_extensions.push(CustomExtension::new_acme_identifier(answer.digest().as_ref()));
-                publish(name.to_owned(), authority::self_signed(&parameters)?).await?;
+                publish(name, authority::self_signed(&parameters)?).await?;
             }
             Challenge::Dns(dns) => {
-                let located = DnsRecord::locate(dns, Lookup::new(&dns.resolvers), name, answer.dns_value()).await;
-                let record = record.insert(located);
-                record.apply(Action::Present).await?;
-                if !record.spread().await {
-                    tracing::warn!(
-                        name,
-                        "the zone's name servers did not show the record of a challenge; trying anyway"
-                    );
-                }
+                let record = DnsRecord::locate(dns, Lookup::new(&dns.resolvers), &name, answer.dns_value()).await;
+                let applied = record.apply(Action::Present).await;
+                records.push(record);
+                applied?;
             }
         }
-        challenge.set_ready().await?;
     }
-    if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
-        return Ok(());
-    }
-    let mut authorizations = order.authorizations();
-    let mut failed = authorizations.next().await.ok_or(Error::NoAuthorization)??;
-    let problem = failed.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone());
-    Err(problem.map_or(Error::OrderRefused, |problem| Error::ChallengeFailed(Box::new(problem))))
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -17,6 +18,12 @@ use crate::Error;
 /// Repairs PEM files that were joined with `cat`: removes byte-order marks, and adds missing line ends.
 fn tidy(pem: &str) -> Vec<u8> {
     pem.replace('\u{feff}', "").replace("-----BEGIN", "\n-----BEGIN").into_bytes()
+}
+
+pub(super) fn encode(label: &str, der: &[u8]) -> String {
+    const BYTES_PER_LINE: usize = 48;
+    let lines = Vec::from_iter(der.chunks(BYTES_PER_LINE).map(|line| BASE64_STANDARD.encode(line)));
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
 pub(super) fn chain(pem: &str) -> Vec<CertificateDer<'static>> {

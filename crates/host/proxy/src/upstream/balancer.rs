@@ -129,6 +129,14 @@ impl Balancer {
         best.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, healthy)).cloned()
     }
 
+    /// Returns the id of the backend for a key. All hosts choose alike, and only the keys of a backend that leaves move.
+    pub(crate) fn id_for(&self, key: &str) -> Option<u64> {
+        let key = super::backend::sticky_id(key);
+        let backends = self.backends.load();
+        let ids = backends.iter().filter(|backend| backend.is_up()).map(|backend| backend.id);
+        ids.max_by_key(|id| super::backend::sticky_id(&(id ^ key).to_string()))
+    }
+
     /// Chooses among some of the backends that are up.
     pub(crate) fn next_among(&self, is_wanted: impl Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
         let backends = self.backends.load();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_model::MAX_CHANGES_PER_BATCH;
 use skep_model::certificate::{Certificate, FailedOrder, Issuance, Issued};
+use skep_model::certificate_request::{CertificateIssuer, CertificateRequest, IssuerAttempt, RequestProgress};
 use skep_model::proxy::ProxySettings;
 use skep_model::resource::{ONLY, Resource};
 use skep_model::secret::SecretBytes;
@@ -40,6 +41,15 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
     let may_repeat = |failure: &FailedOrder| failure.retry_after.is_none_or(|time| time <= request.facts.now);
     let failed = view.all::<Certificate>().filter(|stored| stored.status.failure.as_ref().is_some_and(may_repeat));
     let retries = failed.map(|stored| stored.with_status(Issuance { failure: None, ..stored.status.clone() }));
+    let requests = view
+        .all::<CertificateRequest>()
+        .filter(|stored| stored.status.attempt.failure.as_ref().is_some_and(may_repeat));
+    let requests = requests.map(|stored| {
+        stored.with_status(RequestProgress { attempt: IssuerAttempt::default(), ..stored.status.clone() })
+    });
+    let issuers =
+        view.all::<CertificateIssuer>().filter(|stored| stored.status.failure.as_ref().is_some_and(may_repeat));
+    let retries = retries.chain(requests).chain(issuers.map(|stored| stored.with_status(IssuerAttempt::default())));
     changes.extend(retries.map(|certificate| view.put(certificate)).take(MAX_CHANGES_PER_BATCH - 1));
     Ok(request.admit_as("swarm.update", "proxy settings", changes).warning(warnings))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
 use skep_model::certificate::{Certificate, FailedOrder, is_public_reason};
+use skep_model::certificate_request::CertificateRequest;
 use skep_model::proxy::CertificateStatus;
 use skep_routes::certificates::Issuer;
 use skep_routes::rule::covers;
@@ -42,6 +43,11 @@ pub fn rows(
             rows.push(CertificateStatus { name, issuer: issuer.name().to_owned(), expires: String::new(), error });
         }
     }
+    for request in view.all::<CertificateRequest>() {
+        let Some(failure) = &request.status.attempt.failure else { continue };
+        let (name, issuer) = (request.name.to_owned(), request.spec.wish.issuer.clone());
+        rows.push(CertificateStatus { name, issuer, expires: String::new(), error: failure.error.clone() });
+    }
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     rows
 }
@@ -50,7 +56,8 @@ pub fn rows(
 /// reason if everybody may read that.
 pub fn missing(view: &View, describe: Describe<'_>, now: Timestamp) -> Vec<(String, Option<String>)> {
     // Compiling the routes is spared while nothing has failed and no limit can be reached.
-    let has_failure = view.all::<Certificate>().any(|stored| stored.status.failure.is_some());
+    let has_failure = view.all::<Certificate>().any(|stored| stored.status.failure.is_some())
+        || view.all::<CertificateRequest>().any(|stored| stored.status.attempt.failure.is_some());
     if !has_failure && view.all::<Certificate>().count() < SMALLEST_BURST {
         return Vec::new();
     }

@@ -143,7 +143,7 @@ fn a_slow_acme_order_holds_up_neither_the_local_authority_nor_loses_its_challeng
     leader.world.apply(vec![leader.world.view().put(challenge)]);
     leader.world.create("admin", |spec| spec.labels = [(HTTP_LABEL.into(), "admin.test".into())].into());
     let (orders, _) = leader.decide();
-    assert_eq!(orders, [Order { name: "admin.test".into(), issuer: Issuer::Local }]);
+    assert_eq!(orders, [Order { name: "admin.test".into(), issuer: Issuer::Local, job: None }]);
     assert!(leader.world.view().get::<Challenge>("token").is_some());
     leader.succeed(&slow);
     leader.decide();

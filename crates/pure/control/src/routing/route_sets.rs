@@ -3,31 +3,54 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_model::certificate_request::{AUTHORITY, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY};
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::data::DataSet;
 use skep_model::proxy::{HOSTS_LABEL, Purpose, RoutedService};
-use skep_model::route_set::{RouteFilter, RouteSet, password_file};
+use skep_model::resource::{Body, Resource};
+use skep_model::route_set::{RouteFilter, RouteSet, SecretFile, password_file};
 use skep_model::secret::Secret;
 use skep_model::{SecretId, ServiceId};
+use skep_routes::middleware::PLAIN;
 use skep_store::{Event, Object, View};
 
-/// The keys of a Secret that a proxy can get.
-const CHAIN: &str = "tls.crt";
-const PRIVATE_KEY: &str = "tls.key";
+use super::external_names;
+
+/// The key of a Secret with the password file of an Ingress.
 const PASSWORDS: &str = "auth";
 
+/// Whether some object needs the proxy's ports: for its routes, or for the challenges of its certificate.
 pub(super) fn exist(view: &View) -> bool {
-    view.all::<RouteSet>().any(|stored| !stored.spec.routes.is_empty())
+    let proves_by_http = |issuer: &str| match view.get::<CertificateIssuer>(issuer).map(|stored| stored.spec) {
+        Some(CertificateIssuer::Acme { solvers, .. }) => {
+            solvers.iter().any(|solver| solver.options.contains_key("httpchallenge"))
+        }
+        _ => false,
+    };
+    view.all::<RouteSet>().any(|stored| stored.spec.has_routers())
+        || view
+            .all::<CertificateRequest>()
+            .any(|stored| stored.spec.is_approved && proves_by_http(&stored.spec.wish.issuer))
 }
 
 /// Each object travels like a service, under an id that is made of its name.
 pub(super) fn routed(view: &View) -> impl Iterator<Item = (ServiceId, Arc<RoutedService>)> {
-    view.all::<RouteSet>().filter(|stored| !stored.spec.routes.is_empty()).filter_map(|stored| {
+    // A TLSStore orders certificates for the routes of others.
+    let sets = view.all::<RouteSet>().filter(|stored| {
+        !stored.spec.routes.is_empty() || !stored.spec.definitions.is_empty() || stored.name.starts_with("tlsstores/")
+    });
+    sets.filter_map(|stored| {
+        let mut routes = Box::new(stored.spec.clone());
+        for backend in routes.backends_mut() {
+            if let Ok(resolved) = external_names::resolve(view, backend) {
+                *backend = resolved;
+            }
+        }
         let routed = RoutedService {
             name: stored.name.to_owned(),
             stack: ObjectName::parse(stored.name)?.namespace,
             network: view.pod_network().map(|network| network.id.clone()),
-            routes: Some(Box::new(stored.spec.clone())),
+            routes: Some(routes),
             ..RoutedService::default()
         };
         Some((SecretId::derived_from(stored.name).as_str().parse().ok()?, Arc::new(routed)))
@@ -38,7 +61,11 @@ pub(super) fn routed(view: &View) -> impl Iterator<Item = (ServiceId, Arc<Routed
 pub(crate) fn secrets(view: &View) -> Vec<Secret> {
     let mut certificates = BTreeMap::<&String, BTreeSet<&str>>::new();
     let mut password_files = BTreeSet::new();
+    let mut files = BTreeSet::new();
+    let mut default = None;
     for stored in view.all::<RouteSet>() {
+        files.extend(&stored.spec.files);
+        default = default.or(stored.spec.default_certificate.as_ref());
         for (name, hosts) in &stored.spec.certificates {
             certificates.entry(name).or_default().extend(hosts.iter().map(String::as_str));
         }
@@ -49,12 +76,31 @@ pub(crate) fn secrets(view: &View) -> Vec<Secret> {
     }
     let certificates = certificates.into_iter().filter_map(|(name, hosts)| {
         let bundle = format!("{}\n{}", entry(view, name, PRIVATE_KEY)?, entry(view, name, CHAIN)?);
-        let mut secret = wrap(Purpose::Certificate, name.trim_start_matches("secrets/"), &bundle);
+        let purpose = if default == Some(name) { Purpose::DefaultCertificate } else { Purpose::Certificate };
+        let mut secret = wrap(purpose, name.trim_start_matches("secrets/"), &bundle);
         secret.labels.insert(HOSTS_LABEL.to_owned(), Vec::from_iter(hosts).join(","));
         Some(secret)
     });
     let file = |name: &String| Some(wrap(Purpose::File, &password_file(name), entry(view, name, PASSWORDS)?));
-    certificates.chain(password_files.into_iter().filter_map(file)).collect()
+    let files = files.into_iter().filter_map(|(part, name)| {
+        Some(wrap(Purpose::File, &part.name(name), &part_of(view.get::<DataSet>(name)?.spec, *part)?))
+    });
+    certificates.chain(password_files.into_iter().filter_map(file)).chain(files).collect()
+}
+
+/// Reads a Secret as Traefik does.
+fn part_of(data: &DataSet, part: SecretFile) -> Option<String> {
+    let only_entry = || if data.entries.len() == 1 { data.text(data.entries.keys().next()?) } else { None };
+    match (part, data.text("username").zip(data.text("password"))) {
+        (SecretFile::Authorities, _) => {
+            data.text("tls.ca").or(data.text(AUTHORITY)).or_else(only_entry).map(str::to_owned)
+        }
+        (SecretFile::Users, None) => only_entry().map(str::to_owned),
+        (SecretFile::Users, Some((user, password))) => {
+            let digits = String::from_iter(password.bytes().map(|byte| format!("{byte:02x}")));
+            Some(format!("{user}:{PLAIN}{digits}"))
+        }
+    }
 }
 
 fn entry<'a>(view: &'a View, data_set: &str, key: &str) -> Option<&'a str> {
@@ -67,7 +113,11 @@ fn wrap(purpose: Purpose, name: &str, text: &str) -> Secret {
 
 pub(super) fn depend_on(event: &Event) -> bool {
     let Object::Resource(old, new) = &event.object else { return false };
-    let mut data_sets = [old, new].into_iter().flatten().filter_map(|resource| resource.of_kind::<DataSet>());
-    event.is_about::<RouteSet>()
-        || data_sets.any(|stored| [CHAIN, PASSWORDS].iter().any(|key| stored.spec.entries.contains_key(*key)))
+    let is_input = |resource: &Arc<Resource>| match &resource.body {
+        Body::RouteSet { .. } | Body::CertificateIssuer { .. } | Body::CertificateRequest { .. } => true,
+        Body::DataSet { .. } => resource.name.starts_with("secrets/"),
+        Body::ClusterService { spec, .. } => spec.external_name.is_some(),
+        _ => false,
+    };
+    [old, new].into_iter().flatten().any(is_input)
 }

@@ -80,6 +80,7 @@ impl Kind for Services {
         };
         exposure::compile(write, object, &mut service)?;
         check_new_ports(write, &key, &service)?;
+        crate::routes::note_external_name(write, &key, &service);
         write.put(&key, service);
         Ok(())
     }

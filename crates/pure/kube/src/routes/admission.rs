@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use skep_control::routing::external_names;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::ClusterService;
-use skep_model::route_set::{HostMatch, HostRoute, RouteFilter, RouteSet};
+use skep_model::route_set::{ApprovedName, HostMatch, HostRoute, RouteFilter, RouteSet};
+use skep_routes::rule::Rule;
 use skep_store::View;
+use skep_store::format::Format;
 
 use super::annotations;
 use super::values::MAX_ROUTERS;
@@ -15,7 +18,7 @@ use crate::json::Json;
 use crate::write::Write;
 
 /// Limit of one object's routes as every host gets them. Annotations and filters are repeated in each route.
-const MAX_BYTES: usize = 768 << 10;
+pub(super) const MAX_BYTES: usize = 768 << 10;
 
 /// Asks for an admin if the object is new or routes differently.
 pub(super) fn guard(write: &mut Write<'_>, object: &Value, old: Option<&Value>) {
@@ -40,16 +43,28 @@ pub(super) fn guard_removal(write: &mut Write<'_>) {
     let view = write.view;
     let Some(own) = view.get::<RouteSet>(&write.name.to_string()) else { return };
     let own_hosts = hosts(own.spec);
-    let may_overlap = |host: &&HostMatch| own_hosts.contains(host) || !matches!(host, HostMatch::Exact(_));
+    let is_exact = |host: &HostMatch| matches!(host, HostMatch::Exact(_));
+    let may_overlap = |host: &HostMatch| own_hosts.contains(host) || !is_exact(host) || !own_hosts.iter().all(is_exact);
     let is_harmless = |filter: &RouteFilter| matches!(filter, RouteFilter::RequireTls | RouteFilter::Rewrite(_));
     let mut others = view.all::<RouteSet>().filter(|other| other.name != own.name);
-    if !own.spec.filters().all(is_harmless) && others.any(|other| hosts(other.spec).iter().any(may_overlap)) {
+    let names_guard =
+        |key: &String| key.contains(".routers.") && (key.ends_with(".middlewares") || key.ends_with(".tls.options"));
+    let has_guard = !own.spec.filters().all(is_harmless)
+        || own.spec.routes.iter().any(|route| route.tls_options.is_some())
+        || own.spec.definitions.keys().any(names_guard);
+    if has_guard && others.any(|other| hosts(other.spec).iter().any(may_overlap)) {
         write.needs_admin("the other routes of this host without these");
     }
 }
 
-fn hosts(set: &RouteSet) -> BTreeSet<&HostMatch> {
-    set.routes.iter().flat_map(|route| &route.entrances).map(|entrance| &entrance.host).collect()
+fn hosts(set: &RouteSet) -> BTreeSet<HostMatch> {
+    let entrances = set.routes.iter().flat_map(|route| &route.entrances);
+    let rules = set.definitions.iter().filter(|(key, _)| key.contains(".routers.") && key.ends_with(".rule"));
+    let of_rules = rules.flat_map(|(_, rule)| match Rule::exact_hosts_in(rule) {
+        Some(names) => names.into_iter().map(HostMatch::Exact).collect(),
+        None => vec![HostMatch::Any],
+    });
+    entrances.map(|entrance| entrance.host.clone()).chain(of_rules).collect()
 }
 
 /// See [`RouteSet::defined_parents`].
@@ -80,12 +95,25 @@ impl Budget {
 
 pub(super) fn store(write: &mut Write<'_>, set: RouteSet) {
     let view = write.view;
-    for service in set.backends().into_iter().filter_map(|backend| view.get::<ClusterService>(&backend.service)) {
-        if service.spec.external_name.is_some() {
-            write.warn(format!("the proxy does not follow the external name of {}: give it Endpoints", service.name));
-        }
+    for why in set.backends().into_iter().filter_map(|backend| external_names::resolve(view, backend).err()) {
+        write.warn(why);
     }
     let name = write.name.to_string();
     let created_at = write.view.get::<RouteSet>(&name).map_or(write.now, |stored| stored.spec.created_at);
     write.put(&name, RouteSet { created_at, ..set });
+}
+
+/// Records that an admin has chosen a Service's external name, so that routes follow it. `name` is `NAMESPACE/NAME`.
+pub(crate) fn note_external_name(write: &mut Write<'_>, name: &str, service: &ClusterService) {
+    let view = write.view;
+    let Some(needed) = external_names::needed_approval(name, service) else { return };
+    let earlier =
+        view.get::<ClusterService>(name).and_then(|stored| external_names::needed_approval(name, stored.spec));
+    let is_routed = view.all::<RouteSet>().any(|set| set.spec.backends().iter().any(|backend| backend.service == name));
+    // An admin who only adds a label approves nothing, and a Service must not fail during an upgrade.
+    if write.is_by_admin && earlier.as_ref() != Some(&needed) && view.format() >= Format::THIRD {
+        write.put(name, needed);
+    } else if is_routed && view.get::<ApprovedName>(name).is_none_or(|approved| *approved.spec != needed) {
+        write.warn(external_names::refusal(name));
+    }
 }

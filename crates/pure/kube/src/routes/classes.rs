@@ -2,10 +2,13 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
+use skep_model::route_set::RouteSet;
 use skep_store::View;
 
 use super::objects::{Objects, ROUTE_PLURALS, recompile_all};
+use super::public::is_public;
 use super::status::{CONTROLLER, condition};
+use super::{admission, annotations};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
@@ -13,6 +16,8 @@ use crate::write::Write;
 use crate::{meta, namespaces};
 
 const NO_PARAMETERS: Use = Use::Refused("configure the proxy with `skep proxy set`");
+
+const WITH_INGRESS_CLASS: [&str; 3] = ["ingresses", "ingressroutes", "ingressroutetcps"];
 
 pub(crate) struct IngressClasses;
 pub(crate) struct GatewayClasses;
@@ -23,6 +28,40 @@ fn built_in(view: &View, plural: &str, spec: Value) -> Value {
     class["metadata"]["generation"] = 1.into();
     class["spec"] = spec;
     class
+}
+
+pub(super) fn class_of(object: &Value) -> &str {
+    object["spec"]["ingressClassName"].as_str().unwrap_or(object["metadata"]["annotations"][annotations::CLASS].text())
+}
+
+/// Stores the routes that `compile` gives, if the proxy serves the object's IngressClass.
+pub(super) fn store_if_served(
+    write: &mut Write<'_>,
+    object: &Value,
+    compile: &dyn Fn(&mut Write<'_>) -> Result<RouteSet, Status>,
+) -> Result<(), Status> {
+    let name = class_of(object);
+    let class = write.document("ingressclasses", "", name);
+    let is_defined =
+        class.is_some() || (name != "skep" && admission::was_defined(write.view, &write.name.to_string(), name));
+    let mut set = RouteSet::default();
+    if class.map_or(!is_defined, |class| class["spec"]["controller"] == CONTROLLER) {
+        set = compile(write)?;
+    }
+    if is_defined {
+        set.defined_parents.insert(name.to_owned());
+    } else if !is_public(name) {
+        // It was still compiled, so that a fault in it cannot make the creation of its class fail.
+        set = RouteSet::default();
+        write.warn(format!(
+            "the {} {} is not served, because its class {name} does not exist and may be private: to serve it on \
+             every host, create that IngressClass with the controller {CONTROLLER}",
+            object["kind"].text(),
+            object.name()
+        ));
+    }
+    admission::store(write, set);
+    Ok(())
 }
 
 fn warn_if_foreign(write: &mut Write<'_>, controller: &str) {
@@ -43,12 +82,12 @@ impl Kind for IngressClasses {
     fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
         warn_if_foreign(write, object["spec"]["controller"].text());
         write.needs_admin("a class of routes");
-        recompile_all(write, &["ingresses"]);
+        recompile_all(write, &WITH_INGRESS_CLASS);
         Ok(())
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        recompile_all(write, &["ingresses"]);
+        recompile_all(write, &WITH_INGRESS_CLASS);
         Ok(())
     }
 

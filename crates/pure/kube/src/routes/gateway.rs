@@ -14,7 +14,7 @@ use super::attachment::{attach, foreign_class, route_kind};
 use super::objects::{GATEWAY_GROUP, Objects, ROUTE_PLURALS, recompile_all, target};
 use super::status::{self, Fault, condition};
 use super::values::Field;
-use super::{admission, annotations, grants};
+use super::{admission, cert_manager, grants};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
@@ -52,6 +52,7 @@ impl Kind for Gateways {
         check(&Field::spec(write, object))?;
         admission::refuse_annotations(write, object)?;
         admission::guard(write, object, old);
+        cert_manager::keep_certificates(write, object);
         if let Some((_, why)) = foreign_class(&*write, object) {
             write.warn(why);
         }
@@ -124,7 +125,7 @@ fn port_fault(settings: &Settings, listener: &Value) -> Option<Fault> {
 
 fn certificate_fault(view: &View, gateway: &Value, reference: &Value) -> Option<Fault> {
     let secret = target("secrets", reference, gateway);
-    let is_missing = view.document(&secret).is_none() && annotations::issuer(gateway).is_none();
+    let is_missing = view.document(&secret).is_none() && cert_manager::resolver(view, gateway).is_none();
     grants::refusal(view, gateway, "Secret", &secret)
         .or_else(|| is_missing.then(|| ("InvalidCertificateRef", format!("{secret} does not exist"))))
 }

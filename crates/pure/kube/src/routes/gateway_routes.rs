@@ -13,7 +13,7 @@ use super::objects::{GATEWAY_GROUP, Objects, target};
 use super::rules::{self, Rules};
 use super::status::{self, CONTROLLER, Fault, condition};
 use super::values::Field;
-use super::{annotations, grants};
+use super::{cert_manager, grants};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
@@ -160,7 +160,7 @@ fn add_certificates(objects: &dyn Objects, gateway: &Value, (listener, hosts): &
             set.certificates.entry(secret.to_string()).or_default().extend(hosts.iter().map(HostMatch::to_string));
         }
     }
-    if let Some(issuer) = annotations::issuer(gateway).filter(|_| listener["protocol"] == "HTTPS") {
+    if let Some(issuer) = cert_manager::resolver(objects, gateway).filter(|_| listener["protocol"] == "HTTPS") {
         let named = hosts.iter().filter(|host| **host != HostMatch::Any);
         set.orders.extend(named.map(|host| (host.to_string(), issuer.to_owned())));
     }

@@ -7,15 +7,17 @@ use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_model::route_set::{
     Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteBackend, RouteFilter, RouteSet, RouteShare,
+    UrlEdit,
 };
 use skep_routes::rule::covers;
 use skep_store::View;
 
 use super::admission::{self, Budget};
 use super::annotations::{self, Annotated, middleware};
-use super::public::is_public;
-use super::status::{self, CONTROLLER};
+use super::classes::{class_of, store_if_served};
+use super::status;
 use super::values::{Field, MAX_ROUTERS};
+use super::{cert_manager, traefik};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
@@ -48,30 +50,18 @@ impl Kind for Ingresses {
         }
         admission::guard(write, object, old);
 
-        let name = class_of(object);
-        let class = write.document("ingressclasses", "", name);
-        let is_defined =
-            class.is_some() || (name != "skep" && admission::was_defined(write.view, &write.name.to_string(), name));
-        let mut set = RouteSet::default();
-        if class.map_or(!is_defined, |class| class["spec"]["controller"] == CONTROLLER) {
+        let used = cert_manager::keep_certificates(write, object);
+        store_if_served(write, object, &|write| {
             let annotated = annotations::read(object)
                 .map_err(|(key, why)| write.invalid(format!("metadata.annotations[{key}]"), why))?;
-            annotated.without_effect.iter().for_each(|key| write.warn(format!("the annotation {key} has no effect")));
-            set = compile(&Field::spec(write, object), object, &annotated)?;
-        }
-        if is_defined {
-            set.defined_parents.insert(name.to_owned());
-        } else if !is_public(name) {
-            // It was still compiled, so that a fault in it cannot make the creation of its class fail.
-            set = RouteSet::default();
-            write.warn(format!(
-                "the Ingress {} is not served, because its class {name} does not exist and may be private: to serve \
-                 it on every host, create that IngressClass with the controller {CONTROLLER}",
-                object.name()
-            ));
-        }
-        admission::store(write, set);
-        Ok(())
+            for key in annotated.without_effect.iter().filter(|key| !used.contains(key)) {
+                write.warn(format!("the annotation {key} has no effect"));
+            }
+            let set =
+                compile(&Field::spec(write, object), object, &annotated, cert_manager::resolver(&*write, object))?;
+            traefik::warn_of_missing(write, &set);
+            Ok(set)
+        })
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
@@ -122,13 +112,13 @@ fn hosts_cell(ingress: &Value, _now: Timestamp) -> Value {
     if hosts.is_empty() { "*".into() } else { hosts.into() }
 }
 
-fn class_of(ingress: &Value) -> &str {
-    ingress["spec"]["ingressClassName"]
-        .as_str()
-        .unwrap_or(ingress["metadata"]["annotations"][annotations::CLASS].text())
-}
-
-fn compile(spec: &Field<'_>, ingress: &Value, annotated: &Annotated) -> Result<RouteSet, Status> {
+/// `resolver` orders the certificates of `spec.tls`.
+fn compile(
+    spec: &Field<'_>,
+    ingress: &Value,
+    annotated: &Annotated,
+    resolver: Option<&str>,
+) -> Result<RouteSet, Status> {
     let mut paths = Vec::new();
     let mut hosts = BTreeSet::new();
     for rule in spec.get("rules").at_most(MAX_ROUTERS)? {
@@ -145,10 +135,21 @@ fn compile(spec: &Field<'_>, ingress: &Value, annotated: &Annotated) -> Result<R
         paths.extend(hosts.iter().map(|host| (host.clone(), PathMatch::Rest, fallback.value, fallback.clone())));
     }
 
+    let first_host = paths.first().map(|(host, ..)| host.clone());
+    let of_first_host = Vec::from_iter(paths.iter().filter(|(host, ..)| Some(host) == first_host.as_ref()).cloned());
+    for alias in annotated.aliases.iter().filter(|alias| !hosts.contains(*alias)) {
+        paths.extend(
+            of_first_host.iter().cloned().map(|(_, path, backend, field)| (alias.clone(), path, backend, field)),
+        );
+    }
     let mut set = RouteSet::default();
     let secured = add_certificates(spec, ingress, &hosts, &mut set)?;
+    if let Some(resolver) = resolver {
+        set.orders.extend(secured.iter().map(|host| (host.clone(), resolver.to_owned())));
+    }
     if let Some(resolver) = &annotated.resolver {
-        set.orders.extend(hosts.iter().map(|host| (host.clone(), resolver.clone())));
+        let names = if annotated.domains.is_empty() { &hosts } else { &annotated.domains };
+        set.orders.extend(names.iter().map(|host| (host.clone(), resolver.clone())));
     }
     set.orders.remove("*");
     let redirects = annotated.redirects.unwrap_or(!class_of(ingress).contains("traefik"));
@@ -162,10 +163,46 @@ fn compile(spec: &Field<'_>, ingress: &Value, annotated: &Annotated) -> Result<R
         route.filters.extend(annotated.rewrite_target.as_ref().and_then(|target| rewrite(&path, target)));
         route.path = path;
         route.backends.push(share(ingress.namespace(), &backend["service"]));
+        if annotated.passes_tls {
+            pass_tls(ingress, &host, &mut route, &mut set).map_err(|why| field.invalid(why))?;
+        }
         budget.admit(&route).map_err(|why| field.invalid(why))?;
         set.routes.push(route);
     }
+    if annotated.redirects_www {
+        for route in hosts.iter().filter_map(|host| www_redirect(host, &hosts, annotated)) {
+            budget.admit(&route).map_err(|why| spec.invalid(why))?;
+            set.routes.push(route);
+        }
+    }
     Ok(set)
+}
+
+/// Returns the route that leads to a host from its name with `www.`, or without it.
+fn www_redirect(host: &str, all_hosts: &BTreeSet<String>, annotated: &Annotated) -> Option<HostRoute> {
+    let other = host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);
+    if host.starts_with('*') || all_hosts.contains(&other) {
+        return None;
+    }
+    let redirect = RouteFilter::Redirect(UrlEdit { status: 308, host: Some(host.to_owned()), ..UrlEdit::default() });
+    Some(HostRoute { entrances: entrances(&other, annotated), filters: vec![redirect], ..HostRoute::default() })
+}
+
+/// Hands the host's TLS connections to the route's backend, and leaves the route only plain HTTP.
+fn pass_tls(ingress: &Value, host: &str, route: &mut HostRoute, set: &mut RouteSet) -> Result<(), &'static str> {
+    let backend = &route.backends[0].backend;
+    if host == "*" || set.called.insert(host.to_owned(), backend.clone()).is_some_and(|other| other != *backend) {
+        return Err("ssl-passthrough needs a host with one backend, because the proxy sees no path");
+    }
+    let name = format!("{}_{}_{host}", ingress.namespace(), ingress.name()).replace('.', "~");
+    let rule = format!("HostSNI(`{host}`)");
+    for (option, value) in [("rule", &*rule), ("entrypoints", "https"), ("tls.passthrough", "true"), ("service", &name)]
+    {
+        set.definitions.insert(format!("tcp.routers.{name}.{option}"), value.to_owned());
+    }
+    set.definitions.insert(format!("tcp.services.{name}.loadbalancer.server.backend"), host.to_owned());
+    route.entrances.retain(|entrance| entrance.protocol != EntranceProtocol::Https);
+    Ok(())
 }
 
 /// Returns the hosts that have TLS.
@@ -186,9 +223,6 @@ fn add_certificates(
                 .or_default()
                 .extend(hosts.clone());
         }
-        if let Some(issuer) = annotations::issuer(ingress) {
-            set.orders.extend(hosts.iter().map(|host| (host.clone(), issuer.to_owned())));
-        }
         secured.extend(hosts.clone());
     }
     Ok(secured)
@@ -200,7 +234,7 @@ fn path_match(path: &Field<'_>, annotated: &Annotated) -> Result<PathMatch, Stat
         "Exact" => PathMatch::Exact(text),
         _ if annotated.uses_regex || annotated.rewrite_target.is_some() => PathMatch::StartRegex(text),
         "Prefix" => PathMatch::Segments(text.trim_end_matches('/').to_owned()),
-        _ => PathMatch::Start(text),
+        _ => (annotated.path_matcher)(text),
     })
 }
 

@@ -31,7 +31,7 @@ pub(super) fn condition(object: &Value, name: &'static str, fault: Option<Fault>
 pub(super) fn addresses(view: &View) -> Vec<String> {
     let routing = Routing::of(view);
     // The proxy starts with the first route, which may wait for its Gateway's address.
-    let is_unused = view.all::<RouteSet>().all(|stored| stored.spec.routes.is_empty());
+    let is_unused = view.all::<RouteSet>().all(|stored| !stored.spec.has_routers());
     let nodes = view.nodes().filter(|node| (routing.is_public() || is_unused) && node.status.state == NodeState::Ready);
     let mut addresses: Vec<_> = nodes.filter_map(|node| node.status.address).collect();
     addresses.sort();

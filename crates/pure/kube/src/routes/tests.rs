@@ -6,11 +6,12 @@ use skep_model::NodeId;
 use skep_routes::config::Traffic;
 use skep_routes::middleware::Middleware;
 use skep_routes::rule::Subject;
+use skep_routes::service::Location;
 
 use crate::testing::Cluster;
 
 /// `paths` are like `shop.test Prefix /api`. The backend of each is named after the Ingress and its position.
-fn ingress(name: &str, annotations: Value, paths: &[&str]) -> String {
+pub(super) fn ingress(name: &str, annotations: Value, paths: &[&str]) -> String {
     let rule = |(index, text): (usize, &&str)| {
         let [host, path_type, path] = Vec::from_iter(text.splitn(3, ' '))[..] else { panic!("{text}") };
         let backend = json!({"service": {"name": format!("{name}{index}"), "port": {"number": 80}}});
@@ -34,7 +35,7 @@ fn put(cluster: &mut Cluster, kind: &str, namespace: &str, spec: &str) -> Result
 }
 
 /// Returns the Service and the path that a GET by plain HTTP reaches, or the redirect, or `none`.
-fn reach(cluster: &Cluster, url: &str) -> String {
+pub(super) fn reach(cluster: &Cluster, url: &str) -> String {
     let config = Routing::of(cluster.view()).compile(cluster.view());
     let (host, target) = url.split_at(url.find('/').unwrap());
     let (mut request, ()) = http::Request::get(target).header("host", host).body(()).unwrap().into_parts();
@@ -50,8 +51,14 @@ fn reach(cluster: &Cluster, url: &str) -> String {
             _ => {}
         }
     }
-    let pool = router.and_then(|router| config.services[router.service?].name.split_once(':'));
-    pool.map_or("none".to_owned(), |(service, _)| format!("{}{}", service.trim_start_matches("default/"), request.uri))
+    let server = router.and_then(|router| config.servers_of(router).pop());
+    match server.map(|server| (&server.location, server.port)) {
+        Some((Location::Pool(pool), _)) => {
+            format!("{}{}", pool.trim_start_matches("default/").split(':').next().unwrap(), request.uri)
+        }
+        Some((Location::Host(host), port)) => format!("{host}:{port}"),
+        None => "none".to_owned(),
+    }
 }
 
 #[test]
@@ -97,6 +104,10 @@ fn annotations_rewrite_and_redirect_as_in_nginx() {
         (("enable-cors", "true"), "/", "a.test/", "a0/"),
         (("affinity", "cookie"), "/", "a.test/", "a0/"),
         (("limit-rps", "5"), "/", "a.test/", "a0/"),
+        (("limit-connections", "5"), "/", "a.test/", "a0/"),
+        (("upstream-hash-by", "$request_uri"), "/", "a.test/", "a0/"),
+        (("server-alias", "b.test, c.test"), "/", "c.test/", "a0/"),
+        (("from-to-www-redirect", "true"), "/", "www.a.test/b?c", "http://a.test/b?c"),
     ] {
         cluster
             .apply(&ingress("a", nginx(&[annotation]), &[&format!("a.test ImplementationSpecific {path}")]))
@@ -113,9 +124,14 @@ fn an_annotation_that_may_guard_is_refused_unless_it_is_carried_out() {
         nginx(&[("auth-tls-secret", "default/ca")]),
         nginx(&[("auth-secret", "users")]),
         nginx(&[("auth-type", "basic"), ("auth-secret", "other/users")]),
-        nginx(&[("auth-url", "https://$host/auth")]),
+        nginx(&[("auth-url", "https://auth.$host/auth")]),
+        nginx(&[("auth-url", "https://$host/auth$request_uri")]),
+        nginx(&[("auth-url", "https://$host/auth"), ("auth-snippet", "return 200;")]),
+        nginx(&[("satisfy", "any")]),
+        nginx(&[("ssl-passthrough", "true"), ("denylist-source-range", "192.0.2.1")]),
+        json!({"ingress.kubernetes.io/auth-secret": "users"}),
         nginx(&[("whitelist-source-range", "office")]),
-        json!({"traefik.ingress.kubernetes.io/router.middlewares": "default-auth@kubernetescrd"}),
+        json!({"traefik.ingress.kubernetes.io/router.middlewares": "auth@consul"}),
         json!({"konghq.com/plugins": "key-auth"}),
     ] {
         let answer = cluster.apply(&ingress("a", annotations.clone(), &["a.test Prefix /"]));
@@ -264,4 +280,57 @@ fn an_operator_cannot_have_the_leader_remove_a_guard_with_an_owner_that_expires(
     let owned = json!({"metadata": {"ownerReferences": [crate::meta::owner_reference(&event)]}});
     assert_eq!(cluster.patch("ingresses", "default", "admin", owned.clone()).unwrap_err().code(), 403);
     cluster.patch("ingresses", "default", "all", owned).unwrap();
+}
+
+#[test]
+fn a_priority_goes_before_the_longest_path_and_the_old_prefix_is_read() {
+    let mut cluster = Cluster::new();
+    let sizes = json!({"ingress.kubernetes.io/proxy-body-size": "0", "nginx.org/client-max-body-size": "0"});
+    cluster.apply(&ingress("long", sizes, &["a.test Prefix /long"])).unwrap();
+    assert_eq!(cluster.warnings, [""; 0]);
+    let priority = json!({"traefik.ingress.kubernetes.io/router.priority": "100"});
+    cluster.apply(&ingress("high", priority, &["a.test Prefix /"])).unwrap();
+    assert_eq!(reach(&cluster, "a.test/long"), "high0/long");
+}
+
+#[test]
+fn only_a_route_for_its_path_answers_for_an_authentication_server_on_the_own_host() {
+    let mut cluster = Cluster::new();
+    let asked = |cluster: &Cluster| {
+        let config = Routing::of(cluster.view()).compile(cluster.view());
+        let position = config.authenticator("web", Traffic::Http, &Subject::of_page("a.test", "/oauth2/auth"))?;
+        Some(config.routers[position].owner.clone())
+    };
+    let guard = nginx(&[("auth-url", "https://$host/oauth2/auth")]);
+    cluster.apply(&ingress("open", json!({}), &["a.test Prefix /"])).unwrap();
+    assert_eq!(asked(&cluster), None);
+    cluster.apply(&ingress("auth", guard, &["a.test Prefix /oauth2"])).unwrap();
+    assert_eq!(asked(&cluster), None);
+    cluster.apply(&ingress("auth", json!({}), &["a.test Prefix /oauth2"])).unwrap();
+    assert_eq!(asked(&cluster).unwrap(), "ingresses/default/auth");
+}
+
+#[test]
+fn an_external_name_leaves_its_namespace_only_if_an_admin_gave_it() {
+    let mut cluster = Cluster::new();
+    // Any object of the third state format ends the upgrade.
+    cluster
+        .apply("{apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: a}, spec: {selfSigned: {}}}")
+        .unwrap();
+    cluster.apply(&ingress("a", json!({}), &["a.test Prefix /"])).unwrap();
+    for (role, name, wanted) in [
+        ("admin", "nas.example", "nas.example:80"),
+        ("operator:default", "nas.example", "nas.example:80"),
+        ("operator:default", "other.example", "a0/"),
+        ("admin", "other.example", "a0/"),
+        ("operator:default", "web.bank.svc.cluster.local", "a0/"),
+        ("operator:default", "web.default.svc.cluster.local", "web/"),
+        ("admin", "web.bank.svc.cluster.local", "bank/web/"),
+    ] {
+        cluster.act_as(role);
+        let spec = json!({"type": "ExternalName", "externalName": name});
+        cluster.apply(&format!("{{apiVersion: v1, kind: Service, metadata: {{name: a0}}, spec: {spec}}}")).unwrap();
+        assert_eq!(reach(&cluster, "a.test/"), wanted, "{role} {name}");
+        assert_eq!(cluster.warnings.concat().contains("do not follow"), wanted == "a0/", "{role} {name}");
+    }
 }

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
+use skep_model::Labels;
 
 use crate::json::Json;
 use crate::write::Write;
@@ -83,6 +84,58 @@ impl<'a> Field<'a> {
         let number = if self.value.is_null() { Some(default.into()) } else { self.value.as_u64() };
         let number = number.and_then(|number| u32::try_from(number).ok()).filter(|number| *number <= max);
         number.ok_or_else(|| self.invalid(format!("must be between 0 and {max}")))
+    }
+
+    /// For a kind without a schema: checks that the fields with these names are lists, at any depth, and no others.
+    pub(super) fn check_lists(&self, names: &str) -> Result<(), Status> {
+        if self.value.is_array() {
+            return Err(self.invalid("must not be a list"));
+        }
+        for (name, member) in self.members()? {
+            if !names.split(' ').any(|listed| listed == name) {
+                member.check_lists(names)?;
+            } else if member.value.is_array() || member.value.is_null() {
+                member.at_most(MAX_ROUTERS)?.iter().try_for_each(|item| item.check_lists(names))?;
+            } else {
+                return Err(member.invalid("must be a list"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn text(&self) -> Result<String, Status> {
+        self.text_if(!self.value.text().is_empty(), "must be a text")
+    }
+
+    /// Like [`Self::optional`], where an empty text counts as absent.
+    pub(super) fn given<T>(&self, read: impl Fn(&Self) -> Result<T, Status>) -> Result<Option<T>, Status> {
+        if self.value == "" { Ok(None) } else { self.optional(read) }
+    }
+
+    pub(super) fn each<T>(&self, read: impl Fn(&Self) -> Result<T, Status>) -> Result<Vec<T>, Status> {
+        self.items()?.iter().map(read).collect()
+    }
+
+    pub(super) fn text_map(&self) -> Result<Labels, Status> {
+        let is_valid =
+            self.value.is_null() || self.value.as_object().is_some_and(|map| map.values().all(Value::is_string));
+        if is_valid { Ok(self.value.text_map()) } else { Err(self.invalid("must be a map of texts")) }
+    }
+
+    pub(super) fn flag(&self) -> Result<bool, Status> {
+        let flag =
+            self.optional(|field| field.value.as_bool().ok_or_else(|| field.invalid("must be true or false")))?;
+        Ok(flag.unwrap_or(false))
+    }
+
+    /// Returns the only member of a struct that is a choice.
+    pub(super) fn choice(&self, choices: &str) -> Result<(&'a str, Self), Status> {
+        let mut members = self.members()?;
+        members.retain(|(_, member)| !member.value.is_null());
+        match &members[..] {
+            [(name, member)] if member.value.is_object() => Ok((name, member.clone())),
+            _ => Err(self.invalid(format!("must have exactly one of {choices}, as a map"))),
+        }
     }
 
     /// Checks a reference to another object.

@@ -53,6 +53,7 @@ pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Opt
         .chain(abandoned.filter_map(|name| as_leader(view, now, "delete", name, owners::collect)));
     let sets = storage::sets_without_claims(view)
         .into_iter()
+        .chain(crate::routes::cert_manager::undelivered(view))
         .filter(|name| !closing.contains(&name.namespace) && !refused.contains(name));
     deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, recompile))).next()
 }

@@ -7,12 +7,13 @@ use skep_model::proxy::RoutedService;
 use skep_model::route_set::{RouteBackend, RouteFilter, password_file};
 
 use super::Compiler;
+use super::services::server_of;
 use crate::Result;
 use crate::middleware::Middleware;
 use crate::middleware::header_changes::HeaderChanges;
 use crate::middleware::rewrite::{Redirect, Rewrite};
 use crate::options::Options;
-use crate::service::{Location, ServiceKind};
+use crate::service::ServiceKind;
 
 impl<'a> Compiler<'a> {
     pub(super) fn filters(
@@ -87,7 +88,10 @@ impl<'a> Compiler<'a> {
             if let (Some(service), ServiceKind::Balancer(balancer)) =
                 (service, &mut self.config.services[auth.service].kind)
             {
-                balancer.servers.iter_mut().for_each(|server| server.location = Location::Pool(service.to_string()));
+                balancer
+                    .servers
+                    .iter_mut()
+                    .for_each(|server| *server = server_of(service, server.scheme, server.transport.clone()));
             }
         }
         Ok(middleware)

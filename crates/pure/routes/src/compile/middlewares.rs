@@ -68,6 +68,6 @@ impl<'a> References for (&mut Compiler<'a>, Owner<'a>) {
     }
 
     fn warn(&mut self, text: String) {
-        self.0.report(self.1, [text]);
+        self.0.warn(self.1, text);
     }
 }

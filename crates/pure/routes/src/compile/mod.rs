@@ -28,6 +28,8 @@ use crate::{Files, Result, dialect, selection};
 
 /// Limit of chains and services that refer to each other in a row. It also ends circles.
 const MAX_DEPTH: usize = 16;
+/// The provider of what the objects of the Kubernetes API define.
+pub const OBJECT_PROVIDER: &str = "kubernetescrd";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -68,8 +70,15 @@ struct Compiler<'a> {
     config: Config,
 }
 
-pub fn compile<'a>(settings: &Labels, routed: impl IntoIterator<Item = &'a RoutedService>, files: &Files) -> Config {
-    let (settings, routed) = (Settings::parse(settings, files), Vec::from_iter(routed));
+pub fn compile<'a>(labels: &Labels, routed: impl IntoIterator<Item = &'a RoutedService>, files: &Files) -> Config {
+    let (mut settings, routed) = (Settings::parse(labels, files), Vec::from_iter(routed));
+    let mut of_objects = Vec::new();
+    for &object in &routed {
+        let Some(set) = object.routes.as_ref().filter(|set| !set.definitions.is_empty()) else { continue };
+        let mut definitions = Options::new(&set.definitions);
+        let problems = settings.adopt(labels, &mut definitions, files);
+        of_objects.push((object, definitions, problems));
+    }
     let mut compiler = Compiler {
         settings: &settings,
         files,
@@ -81,6 +90,10 @@ pub fn compile<'a>(settings: &Labels, routed: impl IntoIterator<Item = &'a Route
         depth: 0,
         config: Config::default(),
     };
+    for (object, definitions, problems) in of_objects {
+        compiler.report(Some(object), problems);
+        compiler.define(Some(object), definitions);
+    }
     compiler.run();
     let mut config = compiler.config;
     config.settings = settings;
@@ -116,6 +129,18 @@ pub fn check_route(route: &HostRoute) -> Result<()> {
     let routes = Some(Box::new(RouteSet { routes: vec![route], ..RouteSet::default() }));
     let mut config = compile(&Labels::new(), [&RoutedService { routes, ..RoutedService::default() }], &Files::new());
     config.problems.pop_first().map_or(Ok(()), |problem| Err(problem.text))
+}
+
+/// Refuses invalid values in an object's definitions, and returns the warnings. All that they name may come later.
+pub fn check_definitions(set: &RouteSet) -> Result<BTreeSet<String>> {
+    let files = set.files.iter().map(|(part, secret)| (part.name(secret), String::new())).collect();
+    let object = RoutedService { routes: Some(Box::new(set.clone())), ..RoutedService::default() };
+    let Config { problems, warnings, .. } = compile(&Labels::new(), [&object], &files);
+    let is_about_reference = |text: &str| text.starts_with("there is no ") || text.starts_with("there are no ");
+    match problems.into_iter().find(|problem| !warnings.contains(&problem.text) && !is_about_reference(&problem.text)) {
+        Some(problem) => Err(problem.text),
+        None => Ok(warnings),
+    }
 }
 
 impl<'a> Compiler<'a> {
@@ -156,16 +181,21 @@ impl<'a> Compiler<'a> {
         self.config.problems.extend(problems.into_iter().map(|text| Problem { owner: name_of(owner), text }));
     }
 
+    fn warn(&mut self, owner: Owner<'_>, text: String) {
+        self.config.warnings.insert(text.clone());
+        self.report(owner, [text]);
+    }
+
     fn listen(&mut self, name: &str, listen: Listen) {
         self.config.entry_points.insert(name.to_owned(), EntryPoint { listen, indexes: Default::default() });
     }
 
     fn define(&mut self, owner: Owner<'a>, mut labels: Options) {
-        self.report(owner, crate::harmless::take(&mut labels));
+        crate::harmless::take(&mut labels).into_iter().for_each(|text| self.warn(owner, text));
         for protocol in ["http", "tcp"] {
             let [mut routers, middlewares, mut services] =
                 ["routers", "middlewares", "services"].map(|section| labels.named(&format!("{protocol}.{section}")));
-            if let Some(service) = owner {
+            if let Some(service) = owner.filter(|service| service.routes.is_none()) {
                 self.misspelt.extend(
                     labels.clone().section(protocol).finish().err().map(|problem| (service.name.clone(), problem)),
                 );
@@ -197,14 +227,19 @@ impl<'a> Compiler<'a> {
             return Ok(exact);
         }
         let (name, provider) = lower.split_once('@').unwrap_or((&lower, provider_of(from)));
+        let noun = if kind == Kind::Service { "service" } else { "middleware" };
         let providers = match provider {
+            OBJECT_PROVIDER => {
+                let key = Key { kind, protocol, name: lower.clone() };
+                let missing = || format!("there is no {noun} {reference}; create its object with kubectl");
+                return if self.definitions.contains_key(&key) { Ok(key) } else { Err(missing()) };
+            }
             "file" => ["file", "swarm", "docker"],
             "docker" if provider_of(from) == "docker" => ["docker", "swarm", "file"],
             "swarm" | "docker" => ["swarm", "file", "docker"],
             _ => return Err(format!("{reference} is not supported")),
         };
         let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
-        let noun = if kind == Kind::Service { "service" } else { "middleware" };
         let is_usable = |same: &Vec<Definition<'_>>| is_guest(from) || !same.iter().any(|one| is_guest(one.owner));
         keys.find(|key| self.definitions.get(key).is_some_and(is_usable)).ok_or_else(|| {
             format!("there is no {noun} {reference}; define it in a label or with `skep proxy set {protocol}.{noun}s.{name}.OPTION=VALUE`")
@@ -223,7 +258,12 @@ impl<'a> Compiler<'a> {
 }
 
 fn provider_of(owner: Owner<'_>) -> &'static str {
-    owner.map_or("file", |service| if service.container.is_some() { "docker" } else { "swarm" })
+    match owner {
+        None => "file",
+        Some(service) if service.routes.is_some() => OBJECT_PROVIDER,
+        Some(service) if service.container.is_some() => "docker",
+        Some(_) => "swarm",
+    }
 }
 
 /// Whether the labels are those of a container that is not trusted. Nothing else may depend on them.

@@ -12,14 +12,14 @@ use skep_model::route_set::{
 };
 
 use super::routers::router;
-use super::services::sticky;
+use super::services::{server_of, sticky};
 use super::{Compiler, Key, Kind};
 use crate::Result;
 use crate::config::{Router, Traffic};
 use crate::middleware::MAX_BUFFER_BYTES;
 use crate::options::Options;
 use crate::rule::Rule;
-use crate::service::{Balancer, Location, Scheme, Server, ServiceKind, Transport};
+use crate::service::{Balancer, Scheme, ServiceKind, Transport};
 use crate::settings::{DEFAULT, RouterTls};
 
 /// Of the routes that match a request, the greatest wins.
@@ -47,7 +47,7 @@ impl<'a> Compiler<'a> {
             for (index, route) in set.routes.iter().enumerate() {
                 for (host, mut router) in self.routers_of(owner, &format!("{}/{index}", owner.name), route) {
                     let route = if set.is_ordered { &without_conditions } else { route };
-                    router.priority = priority(route, host);
+                    router.priority = route.priority.unwrap_or_else(|| priority(route, host));
                     let precedence = Precedence {
                         host_length: host.to_string().len(),
                         has_exact_path: matches!(route.path, PathMatch::Exact(_)),
@@ -92,14 +92,20 @@ impl<'a> Compiler<'a> {
                 ..router(format!("{name}{suffix}@kubernetes"), Some(owner), "", rule)
             };
             for entrance in entrances {
-                routers.extend(self.enter(owner, entrance, common.clone()).map(|router| (host, router)));
+                routers.extend(self.enter(owner, route, entrance, common.clone()).map(|router| (host, router)));
             }
         }
         routers
     }
 
     /// Puts a router on its entry point. Returns `None` if there is none of that name.
-    fn enter(&mut self, owner: &RoutedService, entrance: &Entrance, mut router: Router) -> Option<Router> {
+    fn enter(
+        &mut self,
+        owner: &RoutedService,
+        route: &HostRoute,
+        entrance: &Entrance,
+        mut router: Router,
+    ) -> Option<Router> {
         let is_tcp = entrance.protocol == EntranceProtocol::Tcp;
         if owner.routes.as_ref().is_some_and(|set| !set.listeners.is_empty()) {
             let traffic = if is_tcp { Traffic::Tcp } else { Traffic::Http };
@@ -114,7 +120,8 @@ impl<'a> Compiler<'a> {
             EntranceProtocol::Tcp => false,
         };
         router.entry_point.clone_from(name);
-        if let Err(problem) = self.place(&mut router, is_tcp, has_tls.then(RouterTls::default).as_ref(), listen) {
+        let tls = RouterTls { options: route.tls_options.clone(), ..RouterTls::default() };
+        if let Err(problem) = self.place(&mut router, is_tcp, has_tls.then_some(&tls), listen) {
             router.service = None;
             self.report(Some(owner), [problem]);
         }
@@ -153,12 +160,14 @@ impl<'a> Compiler<'a> {
         let mut cookie = Options::default();
         route.sticky_cookie.iter().for_each(|(option, value)| cookie.set(&format!("sticky.cookie.{option}"), value));
         let balancer = |RouteShare { backend, weight }: &RouteShare| {
-            // Each member of the pool brings its port.
-            let location = Location::Pool(backend.to_string());
-            let pods =
-                Server { location, port: 0, weight: 1, scheme, transport: transport.clone(), health_check: None };
+            let pods = server_of(backend, scheme, transport.clone());
             let sticky = sticky(&key, &mut cookie.clone())?;
-            let kind = ServiceKind::Balancer(Balancer { servers: vec![pods], sticky, replaces_host: false });
+            let kind = ServiceKind::Balancer(Balancer {
+                servers: vec![pods],
+                sticky,
+                replaces_host: false,
+                hash_by: route.hash_by.clone(),
+            });
             Ok((self.add_service(format!("{backend}@kubernetes"), kind), *weight))
         };
         shares.iter().map(balancer).collect()

@@ -35,6 +35,14 @@ pub(super) fn without_provider(reference: &str) -> String {
     reference.split('@').next().unwrap_or_default().to_lowercase()
 }
 
+/// The name under which the settings have the TLS options or the transport that a reference means.
+pub(super) fn name_in_settings(reference: &str) -> String {
+    match reference.split_once('@') {
+        Some((name, super::OBJECT_PROVIDER)) if name != DEFAULT => reference.to_lowercase().replace('.', "-"),
+        _ => without_provider(reference),
+    }
+}
+
 impl<'a> Compiler<'a> {
     pub(super) fn routers(&mut self, key: &Key, definitions: &[Definition<'a>]) -> Result<()> {
         let misspelt = definitions.iter().find_map(|it| self.misspelt.get(&it.owner?.name));
@@ -146,7 +154,7 @@ impl<'a> Compiler<'a> {
             };
         };
         router.passthrough = tls.passthrough;
-        router.tls_options = without_provider(
+        router.tls_options = name_in_settings(
             tls.options.as_deref().or(inherited.and_then(|it| it.options.as_deref())).unwrap_or(DEFAULT),
         );
         if !self.settings.tls_options.contains_key(&router.tls_options) {

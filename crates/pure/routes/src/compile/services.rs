@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use http::Uri;
 use skep_model::proxy::RoutedService;
+use skep_model::route_set::RouteBackend;
 
-use super::routers::without_provider;
+use super::routers::{name_in_settings, without_provider};
 use super::{Compiler, Definition, Key, Kind, Owner, check_agreement};
 use crate::Result;
 use crate::middleware::MAX_BUFFER_BYTES;
@@ -33,6 +34,21 @@ pub(super) fn tasks_of(
         |container| Location::Host(container.address.to_string()),
     );
     Ok(Server { location, port, weight: 1, scheme, transport, health_check: None })
+}
+
+/// A server that stands for a port of a Kubernetes Service.
+pub(super) fn server_of(backend: &RouteBackend, scheme: Scheme, transport: Arc<Transport>) -> Server {
+    let (location, port) = match &backend.external_host {
+        Some(host) => (Location::Host(host.clone()), backend.port.parse().unwrap_or_default()),
+        // Each member of the pool brings its port.
+        None => (Location::Pool(backend.to_string()), 0),
+    };
+    Server { location, port, weight: 1, scheme, transport, health_check: None }
+}
+
+/// See [`skep_model::route_set::RouteSet::called`].
+fn called<'a>(owner: Owner<'a>, name: &str) -> Option<&'a RouteBackend> {
+    owner?.routes.as_ref()?.called.get(name)
 }
 
 impl<'a> Compiler<'a> {
@@ -107,7 +123,7 @@ impl<'a> Compiler<'a> {
         options: &mut Options,
         mut servers: Vec<(Owner<'a>, Options)>,
     ) -> Result<ServiceKind> {
-        let name = without_provider(options.text("serverstransport").as_deref().unwrap_or(DEFAULT));
+        let name = name_in_settings(options.text("serverstransport").as_deref().unwrap_or(DEFAULT));
         let mut transport = self
             .settings
             .transports
@@ -138,6 +154,10 @@ impl<'a> Compiler<'a> {
     }
 
     fn server(&self, key: &Key, owner: Owner<'a>, options: &mut Options, transport: Arc<Transport>) -> Result<Server> {
+        if let Some(backend) = options.peek("backend").and_then(|name| called(owner, name)) {
+            options.text("backend");
+            return Ok(server_of(backend, options.choice("scheme", &SCHEMES)?.unwrap_or(Scheme::Http), transport));
+        }
         let url = options.get("url")?.or(options.with("address", |address| format!("http://{address}").parse())?);
         let server = match (url, owner) {
             (Some(url), _) => self.server_at(&url, owner, transport)?,
@@ -161,6 +181,10 @@ impl<'a> Compiler<'a> {
         let scheme = SCHEMES.into_iter().find(|(name, _)| url.scheme_str() == Some(name));
         let ((_, scheme), host) =
             scheme.zip(url.host()).ok_or_else(|| format!("{url} must start with http://, https:// or h2c://"))?;
+        if let Some(backend) = called(from, host) {
+            let transport = Transport { server_name: Some(host.to_owned()), ..Transport::clone(&transport) };
+            return Ok(server_of(backend, scheme, Arc::new(transport)));
+        }
         let port = url.port_u16().unwrap_or(if scheme == Scheme::Https { 443 } else { 80 });
         match self.swarm_service(host.trim_start_matches("tasks."), from)? {
             Some(service) => tasks_of(service, port, scheme, transport),

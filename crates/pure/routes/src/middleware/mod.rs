@@ -25,10 +25,14 @@ use crate::options::Options;
 use crate::path::refused_escapes;
 use crate::regexp::Regex;
 use crate::service::Transport;
+use crate::variables::Variables;
 use crate::{Files, Result};
 
 /// Limit of a body that is held in memory.
 pub const MAX_BUFFER_BYTES: u64 = 1 << 20;
+
+/// Marks a password that a Secret has without a hash. Hexadecimal digits follow.
+pub const PLAIN: &str = "{HEX}";
 
 pub enum Middleware {
     Rewrite(Rewrite),
@@ -98,7 +102,7 @@ pub struct ForwardAuth {
     pub trusts_forwarded: bool,
     pub keeps_method: bool,
     pub keeps_location: bool,
-    /// True if the server gets `X-Original-URL` and `X-Original-Method`, and `sign_in_url` may have nginx's variables.
+    /// True if the server gets `X-Original-URL` and `X-Original-Method`, and both URLs may have nginx's variables.
     pub is_like_nginx: bool,
     /// Size limit of the body of the server's refusal, which is passed to the client; 0 means no limit.
     pub max_body_bytes: u64,
@@ -199,8 +203,9 @@ impl Users {
     fn read(options: &mut Options, references: &mut dyn References, is_digest: bool) -> Result<Self> {
         let realm = options.text("realm").unwrap_or_else(|| "traefik".to_owned());
         let lines = options.files("usersfile", references.files())? + &options.words("users").join("\n");
-        let is_known =
-            |hash: &str| ["$apr1$", "$1$", "$2", "$5$", "$6$", "{SHA}"].iter().any(|start| hash.starts_with(start));
+        let is_known = |hash: &str| {
+            ["$apr1$", "$1$", "$2", "$5$", "$6$", "{SHA}", PLAIN].iter().any(|start| hash.starts_with(start))
+        };
         let user = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
             [name, hash] if !is_digest && is_known(hash) => Ok((name.to_owned(), hash.to_owned())),
             [name, own, hash] if is_digest && own == realm => Ok((name.to_owned(), hash.to_owned())),
@@ -237,20 +242,21 @@ impl Users {
 
 impl ForwardAuth {
     /// Returns the URL at which the client of a request signs in.
-    pub fn sign_in_location(&self, scheme: &str, host: &str, target: &str) -> Option<String> {
+    pub fn sign_in_location(&self, request: &Variables<'_>) -> Option<String> {
         let url = self.sign_in_url.as_ref()?;
-        if !self.is_like_nginx {
-            return Some(url.clone());
-        }
-        let escaped: String = form_urlencoded::byte_serialize(target.as_bytes()).collect();
-        let variables = [
-            ("$scheme", scheme),
-            ("$host", crate::path::split_host(host).0),
-            ("$http_host", host),
-            ("$escaped_request_uri", &escaped),
-            ("$request_uri", target),
-        ];
-        Some(variables.iter().fold(url.clone(), |url, (variable, value)| url.replace(variable, value)))
+        if self.is_like_nginx { request.expand(url) } else { Some(url.clone()) }
+    }
+
+    /// Returns the path and the query at which the server is asked about a request.
+    pub fn target(&self, request: &Variables<'_>) -> Option<Uri> {
+        let target = self.url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        if self.is_like_nginx { request.expand(&target.to_string())?.parse().ok() } else { Some(target) }
+    }
+
+    /// Whether the server is another route of the request's own host. The proxy never connects to that name, which the
+    /// client chooses.
+    pub fn is_on_own_host(&self) -> bool {
+        self.is_like_nginx && self.url.host() == Some("$host")
     }
 
     fn read(options: &mut Options, references: &mut dyn References) -> Result<Self> {

@@ -8,14 +8,17 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skep_cluster::NodeError;
 use skep_consensus::{Consensus, ProposeError};
+use skep_control::certificates::issuers::Signatory;
+use skep_control::certificates::requests::{self, Job};
 use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, current_chain, outcome};
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::certificate::{Challenge, LOCAL_ISSUER, Signer};
+use skep_model::certificate::{Challenge, FailedOrder, LOCAL_ISSUER, Signer};
+use skep_model::certificate_request::{KeyType, SignedKey};
 use skep_model::error::sentence;
 use skep_model::resource::Resource;
 use skep_os::locked;
-use skep_proxy::{acme, authority, pem};
+use skep_proxy::{acme, authority, keys, pem, signing};
 use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::settings::Resolver;
 use skep_store::{Batch, Change, Refused, View};
@@ -102,7 +105,7 @@ impl LeaderLoop for Certificates {
         }
         let mut outcome = Ok(decision.wake_at);
         for change in decision.cleanup {
-            outcome = orders.write(|_| change.clone()).await.and(outcome);
+            outcome = orders.write(|_| Some(change.clone())).await.and(outcome);
         }
         if decision.needs_local_authority {
             outcome = orders.authority(LOCAL_ISSUER).await.and(outcome);
@@ -149,6 +152,10 @@ async fn inquire(inquiries: Vec<Inquiry>, handle: LoopHandle) -> Done {
     Done::Inquiries(answers)
 }
 
+async fn new_key(key_type: KeyType, is_pkcs8: bool) -> Result<String, skep_proxy::Error> {
+    skep_os::blocking(move || keys::generate(key_type, is_pkcs8)).await
+}
+
 struct Orders {
     consensus: Consensus,
     term: u64,
@@ -167,21 +174,26 @@ impl Orders {
         let mut outage = None;
         for order in &orders {
             let (name, issuer) = (&order.name, order.issuer.name());
-            let result = isolated(handle, name, self.issue(order).boxed()).await.map_err(|error| {
+            let refusal = |error: Error| {
                 let retry_after = error.throttling().and_then(|throttled| throttled.retry_after);
                 outage = retry_after.filter(|_| error.throttling().is_some_and(|throttled| throttled.is_outage));
                 Refusal { error: skep_outbound::tls::with_advice(sentence(&error)), retry_after }
-            });
-            let mut failure = None;
-            let stored = self.write(|view| {
-                let (change, failed) = self.with_facts(|facts| outcome(view, order, result.clone(), facts));
-                failure = failed;
-                change
-            });
-            match (stored.await, failure) {
-                (Ok(()), None) => tracing::info!(name, issuer, "got a certificate"),
-                (Ok(()), Some(failure)) => tracing::warn!(name, issuer, failure.error, "cannot get a certificate"),
-                (Err(error), _) => {
+            };
+            let stored = match &order.job {
+                None => {
+                    let result = isolated(handle, name, self.issue(order).boxed()).await.map_err(refusal);
+                    self.store(|view, facts| Some(outcome(view, order, result.clone(), facts))).await
+                }
+                Some(job) => {
+                    let result = isolated(handle, name, self.run(job).boxed()).await.map_err(refusal);
+                    self.store(|view, facts| requests::outcome(view, job, result.clone(), facts)).await
+                }
+            };
+            match stored {
+                Ok(None) if order.job.as_ref().is_some_and(|job| job.wish.is_none()) => {}
+                Ok(None) => tracing::info!(name, issuer, "got a certificate"),
+                Ok(Some(failure)) => tracing::warn!(name, issuer, failure.error, "cannot get a certificate"),
+                Err(error) => {
                     tracing::warn!(name, issuer, %error, "cannot store the outcome of an order");
                     are_stored = false;
                 }
@@ -190,10 +202,58 @@ impl Orders {
         Done::Orders { lane, are_stored, outage }
     }
 
+    /// Writes the outcome of an order, and returns its failure.
+    async fn store(
+        &self,
+        decide: impl Fn(&View, Facts<'_>) -> Option<(Change, Option<FailedOrder>)>,
+    ) -> Result<Option<FailedOrder>, Error> {
+        let mut failure = None;
+        let stored = self.write(|view| {
+            let (change, failed) = self.with_facts(|facts| decide(view, facts))?;
+            failure = failed;
+            Some(change)
+        });
+        stored.await?;
+        Ok(failure)
+    }
+
+    /// Returns `None` if the job only tries an issuer.
+    async fn run(&self, job: &Job) -> Result<Option<SignedKey>, Error> {
+        let Some(wish) = &job.wish else {
+            match &job.signatory {
+                Signatory::OwnKey => {}
+                Signatory::Authority(authority) => signing::check_authority(authority)?,
+                Signatory::Acme { account, .. } => drop(self.account(account, None).await?),
+            }
+            return Ok(None);
+        };
+        let key = match &job.key {
+            Some(key) => key.clone(),
+            None => new_key(wish.key_type, wish.is_pkcs8).await?,
+        };
+        Ok(Some(match &job.signatory {
+            Signatory::OwnKey => signing::sign(wish, key, None)?,
+            Signatory::Authority(authority) => signing::sign(wish, key, Some(authority))?,
+            Signatory::Acme { account, names } => {
+                let wanted = acme::Wanted { names, common_name: wish.common_name(), key: &key, replaced: None };
+                let chain = self.order_by_acme(account, &wanted).await?;
+                SignedKey { key, chain, authority: String::new() }
+            }
+        }))
+    }
+
     /// Returns the new key and its chain, in PEM.
     async fn issue(&self, order: &Order) -> Result<String, Error> {
         match &order.issuer {
-            Issuer::Acme(resolver) => self.order_by_acme(order, resolver).await,
+            Issuer::Acme(resolver) => {
+                let key = new_key(resolver.key_type, true).await?;
+                let names = [(order.name.clone(), resolver.challenge.clone())];
+                let replaced = current_chain(&self.consensus.view(), &order.name, &order.issuer).map(str::to_owned);
+                let wanted =
+                    acme::Wanted { names: &names, common_name: None, key: &key, replaced: replaced.as_deref() };
+                let chain = self.order_by_acme(resolver, &wanted).await?;
+                Ok(key + &chain)
+            }
             own => {
                 let signer = self.authority(own.name()).await?;
                 Ok(authority::issue(&signer, &order.name)?)
@@ -201,24 +261,22 @@ impl Orders {
         }
     }
 
-    async fn order_by_acme(&self, order: &Order, resolver: &Resolver) -> Result<String, Error> {
+    async fn order_by_acme(&self, resolver: &Resolver, wanted: &acme::Wanted<'_>) -> Result<String, Error> {
         let credentials = self.account(resolver, None).await?;
-        let replaced = current_chain(&self.consensus.view(), &order.name, &order.issuer).map(str::to_owned);
-        let published = Mutex::new(None);
+        let published = Mutex::new(Vec::new());
         let publish = |subject: String, answer: String| {
             let challenge = Resource::new(&subject, Challenge { answer });
-            *locked(&published) = Some(subject);
-            let stored = self.write(move |view| view.put(challenge.clone()));
+            locked(&published).push(subject);
+            let stored = self.write(move |view| Some(view.put(challenge.clone())));
             stored.map(|stored| stored.map_err(|error| skep_proxy::Error::NotPublished(sentence(&error)))).boxed()
         };
-        let ordered = acme::order(resolver, &credentials, &order.name, replaced.as_deref(), &publish).await;
+        let ordered = acme::order(resolver, &credentials, wanted, &publish).await;
         // The keeper removes challenges only while no order is under way, which may be seldom.
-        let subject = locked(&published).take();
-        let view = self.consensus.view();
-        if let Some(removal) = subject.and_then(|subject| view.delete::<Challenge>(&subject))
-            && let Err(error) = self.propose(&view, removal).await
-        {
-            tracing::debug!(%error, "cannot remove a challenge");
+        let subjects = std::mem::take(&mut *locked(&published));
+        for subject in subjects {
+            if let Err(error) = self.write(|view| view.delete::<Challenge>(&subject)).await {
+                tracing::debug!(%error, "cannot remove a challenge");
+            }
         }
         if ordered.as_ref().is_err_and(acme::is_account_unknown) {
             self.account(resolver, Some(&credentials)).await?;
@@ -259,18 +317,20 @@ impl Orders {
     }
 
     async fn store_signer(&self, name: &str, key: String) -> Result<String, Error> {
-        self.write(|view| view.put(Resource::new(name, Signer { key: key.clone() }))).await?;
+        self.write(|view| Some(view.put(Resource::new(name, Signer { key: key.clone() })))).await?;
         Ok(key)
     }
 
     /// Writes the change that `make` gives for the present view. Tries a second time if the state has moved meanwhile,
     /// because a certificate that was just issued must not be lost to `skep proxy retry` or to the conversion.
-    async fn write(&self, mut make: impl FnMut(&View) -> Change) -> Result<(), Error> {
+    async fn write(&self, mut make: impl FnMut(&View) -> Option<Change>) -> Result<(), Error> {
         let seen = self.consensus.view();
-        let written = self.propose(&seen, make(&seen)).await;
+        let Some(change) = make(&seen) else { return Ok(()) };
+        let written = self.propose(&seen, change).await;
         let present = self.consensus.view();
         if written.is_err() && present.index() != seen.index() {
-            return self.propose(&present, make(&present)).await;
+            let Some(change) = make(&present) else { return Ok(()) };
+            return self.propose(&present, change).await;
         }
         written
     }

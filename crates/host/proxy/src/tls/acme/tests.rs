@@ -7,8 +7,10 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
+use rcgen::KeyPair;
 use serde_json::{Value, json};
 use skep_model::Timestamp;
+use skep_model::certificate_request::KeyType;
 use skep_model::error::sentence;
 use skep_routes::resolver::{Cloudflare, Credential, DnsChallenge, DnsProvider, Rfc2136, TsigKey};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -112,7 +114,11 @@ impl Authority {
 }
 
 async fn order_again(resolver: &Resolver, credentials: &str, replaced: Option<&str>) -> Result<String, Error> {
-    order(resolver, credentials, "a.test", replaced, &|_, _| unreachable!("the name is proved")).await
+    let key = keys::generate(resolver.key_type, true)?;
+    let wanted =
+        Wanted { names: &[("a.test".to_owned(), resolver.challenge.clone())], common_name: None, key: &key, replaced };
+    let chain = order(resolver, credentials, &wanted, &|_, _| unreachable!("the name is proved")).await?;
+    Ok(key + &chain)
 }
 
 #[tokio::test]

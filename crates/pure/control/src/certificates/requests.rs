@@ -1,0 +1,181 @@
+//! Decides when the issuers of the Kubernetes API are tried, and when its Certificates are signed. The result is stored
+//! in the request's status, from where the API writes it to the Secret.
+
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::certificate::FailedOrder;
+use skep_model::certificate_request::{
+    CertificateIssuer, CertificateRequest, CertificateWish, GrantedCertificate, IssuerAttempt, RenewBefore,
+    RequestProgress, SignedKey,
+};
+use skep_model::resource::Stored;
+use skep_routes::certificates::Issuer;
+use skep_store::{Change, View};
+
+use super::issuers::{self, Signatory, content_of};
+use super::{Decision, Facts, Order, Refusal, Schedule, failed_order, next_try};
+
+/// Shortest time between two certificates for one wish, unless the swarm signs and the Secret is gone.
+const MIN_PAUSE: Duration = Duration::from_mins(1);
+/// Age below which a certificate without a known root is not renewed. It is from an ACME server, which limits orders.
+const MIN_ACME_AGE: Duration = Duration::from_hours(48);
+/// Most jobs that the swarm signs in a row, because the identities of services wait for them.
+const MAX_OWN_JOBS: usize = 4;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Job {
+    /// The name of the request or the issuer.
+    pub object: String,
+    pub signatory: Signatory,
+    /// `None` to try the issuer: an ACME account is registered, and an authority's key is checked.
+    pub wish: Option<CertificateWish>,
+    /// The key to use again, as PEM.
+    pub key: Option<String>,
+    basis: u64,
+}
+
+impl Job {
+    fn into_order(self) -> Order {
+        let (name, issuer) = match &self.signatory {
+            Signatory::Acme { account, names } => (names.first().map(|(name, _)| name), Issuer::Acme(*account.clone())),
+            Signatory::OwnKey | Signatory::Authority(_) => (None, Issuer::Local),
+        };
+        Order { name: name.unwrap_or(&self.object).clone(), issuer, job: Some(Box::new(self)) }
+    }
+}
+
+pub fn renewal_time(request: &CertificateRequest, granted: &GrantedCertificate) -> Timestamp {
+    let lifetime = granted.lifetime();
+    let rest = match request.renew_before {
+        Some(RenewBefore::Seconds(seconds)) if seconds < lifetime.as_secs() => Duration::from_secs(seconds),
+        Some(RenewBefore::Percent(percent)) => lifetime * percent / 100,
+        _ => lifetime / 3,
+    };
+    let min_age = if granted.content.authority.is_empty() { MIN_ACME_AGE.min(lifetime / 2) } else { Duration::ZERO };
+    granted.not_after.minus(rest).max(granted.not_before.plus(min_age)).max(granted.at.plus(MIN_PAUSE))
+}
+
+pub fn is_in_secret(view: &View, granted: &GrantedCertificate) -> bool {
+    content_of(view, &granted.wish.secret)
+        .is_some_and(|found| found.key == granted.content.key && found.chain == granted.content.chain)
+}
+
+/// Returns all jobs with their earliest starts. Changes that need no job go into the decision.
+pub(super) fn schedule(view: &View, facts: Facts<'_>, decision: &mut Decision) -> Schedule {
+    let mut jobs = Vec::new();
+    for issuer in view.all::<CertificateIssuer>() {
+        let basis = issuers::basis(view, issuer.name);
+        let is_proved = issuer.status.basis == basis && issuer.status.failure.is_none();
+        if !is_proved && let Ok(signatory) = issuers::of_issuer(view, issuer.spec) {
+            let job = Job { object: issuer.name.to_owned(), signatory, wish: None, key: None, basis };
+            jobs.push((retry_at(issuer.status, basis), job));
+        }
+    }
+    for request in view.all::<CertificateRequest>() {
+        let progress = observed(view, &request, facts);
+        decision.wake(progress.granted.as_ref().filter(|granted| !granted.is_expired).map(|granted| granted.not_after));
+        if progress == *request.status {
+            jobs.extend(next_job(view, &request));
+        } else {
+            decision.cleanup.push(view.put(request.with_status(progress)));
+        }
+    }
+    jobs.sort_by_key(|(start, _)| *start);
+    let orders = jobs.into_iter().map(|(start, job)| (start, job.into_order()));
+    let (mut own, acme): (Schedule, Schedule) = orders.partition(|(_, order)| order.issuer == Issuer::Local);
+    own.truncate(MAX_OWN_JOBS);
+    [own, acme].concat()
+}
+
+/// Returns the status with what the clock and an older Secret add to it.
+fn observed(view: &View, request: &Stored<'_, CertificateRequest>, facts: Facts<'_>) -> RequestProgress {
+    let mut progress = request.status.clone();
+    let wish = &request.spec.wish;
+    if std::mem::take(&mut progress.may_adopt) {
+        progress.granted = content_of(view, &wish.secret).and_then(|content| grant(wish, content, 1, facts).ok());
+    }
+    if let Some(granted) = &mut progress.granted {
+        granted.is_expired = granted.not_after <= facts.now;
+    }
+    progress
+}
+
+fn next_job(view: &View, request: &Stored<'_, CertificateRequest>) -> Option<(Timestamp, Job)> {
+    let wish = &request.spec.wish;
+    let signatory = issuers::of_request(view, request).ok()?;
+    let granted = request.status.granted.as_ref();
+    let due = match granted.filter(|granted| granted.wish == *wish) {
+        Some(granted) if !granted.is_delivered || is_in_secret(view, granted) => renewal_time(request.spec, granted),
+        // Somebody has deleted or changed the Secret, perhaps because its key has leaked.
+        Some(granted) if matches!(signatory, Signatory::Acme { .. }) => granted.at.plus(MIN_PAUSE),
+        _ => Timestamp::ZERO,
+    };
+    let is_same_kind =
+        granted.is_none_or(|granted| (granted.wish.key_type, granted.wish.is_pkcs8) == (wish.key_type, wish.is_pkcs8));
+    let key = if request.spec.keeps_key && is_same_kind {
+        content_of(view, &wish.secret).map(|content| content.key)
+    } else {
+        None
+    };
+    let basis = issuers::basis(view, &wish.issuer);
+    let job = Job { object: request.name.to_owned(), signatory, wish: Some(wish.clone()), key, basis };
+    Some((due.max(retry_at(&request.status.attempt, basis)), job))
+}
+
+/// A change of the issuer ends the swarm's own pause, but not one that the authority has asked for.
+fn retry_at(attempt: &IssuerAttempt, basis: u64) -> Timestamp {
+    match &attempt.failure {
+        Some(failure) if attempt.basis == basis => next_try(failure),
+        Some(failure) => failure.retry_after.unwrap_or_default(),
+        None => Timestamp::ZERO,
+    }
+}
+
+fn grant(
+    wish: &CertificateWish,
+    content: SignedKey,
+    revision: u32,
+    facts: Facts<'_>,
+) -> Result<Box<GrantedCertificate>, String> {
+    let validity = (facts.describe)(&content.chain).ok_or("the authority's answer is not a certificate")?;
+    if validity.not_after <= facts.now || !wish.hosts.iter().all(|host| validity.names.contains(host)) {
+        return Err("the new certificate is for other names, or this host's clock is ahead".to_owned());
+    }
+    Ok(Box::new(GrantedCertificate {
+        wish: wish.clone(),
+        content,
+        revision,
+        at: facts.now,
+        not_before: validity.not_before,
+        not_after: validity.not_after,
+        is_delivered: false,
+        is_expired: false,
+    }))
+}
+
+/// Returns the change that stores the result of a job, and the failure if there is one. Returns `None` if the object
+/// is gone, or wishes something else by now.
+pub fn outcome(
+    view: &View,
+    job: &Job,
+    result: Result<Option<SignedKey>, Refusal>,
+    facts: Facts<'_>,
+) -> Option<(Change, Option<FailedOrder>)> {
+    let after = |earlier: &IssuerAttempt, refusal: Option<Refusal>| IssuerAttempt {
+        basis: job.basis,
+        failure: refusal.map(|refusal| failed_order(earlier.failure.as_ref(), refusal, facts.now)),
+    };
+    let Some(wish) = &job.wish else {
+        let issuer = view.get::<CertificateIssuer>(&job.object)?;
+        let attempt = after(issuer.status, result.err());
+        return Some((view.put(issuer.with_status(attempt.clone())), attempt.failure));
+    };
+    let request = view.get::<CertificateRequest>(&job.object).filter(|request| request.spec.wish == *wish)?;
+    let earlier = request.status.granted.clone();
+    let revision = earlier.as_ref().map_or(1, |granted| granted.revision.saturating_add(1));
+    let granted = result.transpose()?.and_then(|content| grant(wish, content, revision, facts).map_err(Refusal::from));
+    let attempt = after(&request.status.attempt, granted.as_ref().err().cloned());
+    let progress = RequestProgress { granted: granted.ok().or(earlier), attempt: attempt.clone(), may_adopt: false };
+    Some((view.put(request.with_status(progress)), attempt.failure))
+}

@@ -1,0 +1,16 @@
+//! Traefik's kinds. Each object becomes the options that Traefik's labels would have, which the proxy reads already.
+
+mod definitions;
+mod kind;
+mod middlewares;
+mod routers;
+mod services;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+pub(super) use self::kind::warn_of_missing;
+pub(crate) use self::middlewares::{MIDDLEWARES, TCP_MIDDLEWARES};
+pub(crate) use self::routers::{INGRESS_ROUTES, TCP_ROUTES};
+pub(crate) use self::services::{SERVICES, TRANSPORTS};
+pub(crate) use self::tls::{TLS_OPTIONS, TLS_STORES};

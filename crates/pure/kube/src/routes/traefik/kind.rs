@@ -1,0 +1,112 @@
+//! The steps that all of Traefik's kinds share.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use skep_kubeapi::Status;
+use skep_model::kubernetes::ObjectName;
+use skep_model::route_set::{RouteFilter, RouteSet};
+use skep_routes::OBJECT_PROVIDER;
+use skep_routes::settings::DEFAULT;
+use skep_store::View;
+
+use super::definitions::{Definitions, public_name};
+use crate::fields::Fields;
+use crate::kind::Kind;
+use crate::routes::values::Field;
+use crate::routes::{admission, classes, gateway};
+use crate::write::Write;
+
+pub(crate) struct TraefikKind {
+    pub(super) plural: &'static str,
+    pub(super) fields: Fields,
+    /// Compiles the spec.
+    pub(super) define: fn(&mut Definitions<'_>, &Field<'_>) -> Result<(), Status>,
+}
+
+/// Whether the object applies to the routes of all namespaces without their naming it.
+fn is_global(name: &ObjectName) -> bool {
+    name.name == DEFAULT && ["tlsoptions", "tlsstores"].contains(&name.resource.as_str())
+}
+
+fn names_of(view: &View, plural: &str) -> Vec<ObjectName> {
+    view.documents(plural, None).iter().filter_map(|stored| ObjectName::parse(stored.name)).collect()
+}
+
+impl TraefikKind {
+    fn compile(&self, write: &mut Write<'_>, object: &Value) -> Result<RouteSet, Status> {
+        let mut definitions = Definitions::new(write);
+        (self.define)(&mut definitions, &Field::spec(write, object))?;
+        let set = definitions.finish()?;
+        let warnings = skep_routes::check_definitions(&set).map_err(|why| write.invalid("spec", why))?;
+        warnings.into_iter().for_each(|text| write.warn(text));
+        warn_of_missing(write, &set);
+        Ok(set)
+    }
+}
+
+impl Kind for TraefikKind {
+    fn resource(&self) -> &'static str {
+        self.plural
+    }
+
+    fn fields(&self) -> Fields {
+        self.fields
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        admission::guard(write, object, old);
+        admission::refuse_annotations(write, object)?;
+        if self.plural.starts_with("ingressroute") {
+            return classes::store_if_served(write, object, &|write| self.compile(write, object));
+        }
+        let spelt = |name: &ObjectName| {
+            if is_global(name) { DEFAULT.to_owned() } else { public_name(&name.namespace, &name.name) }
+        };
+        let own = spelt(&write.name);
+        if let Some(twin) =
+            names_of(write.view, self.plural).iter().find(|other| **other != write.name && spelt(other) == own)
+        {
+            return Err(write
+                .invalid("metadata.name", format!("routes know {twin} as {own}, too: rename or delete one of them")));
+        }
+        let set = self.compile(write, object)?;
+        admission::store(write, set);
+        Ok(())
+    }
+
+    fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+        if is_global(&write.name) {
+            write.needs_admin("a change to the routes of other namespaces");
+        }
+        admission::guard_removal(write);
+        Ok(())
+    }
+}
+
+/// Warns of the Middlewares and entry points that routes name and that do not exist yet.
+pub(in crate::routes) fn warn_of_missing(write: &mut Write<'_>, set: &RouteSet) {
+    let listed = |option: &'static str| {
+        let lists = set.definitions.iter().filter(move |(key, _)| key.ends_with(option));
+        lists.flat_map(|(_, list)| list.split(','))
+    };
+    let mut middlewares = BTreeSet::from_iter(listed(".middlewares"));
+    for filter in set.filters() {
+        if let RouteFilter::Shared(name) = filter {
+            middlewares.insert(name);
+        }
+    }
+    for (name, provider) in middlewares.into_iter().filter_map(|name| name.split_once('@')) {
+        let mut known = ["middlewares", "middlewaretcps"].into_iter().flat_map(|plural| names_of(write.view, plural));
+        if provider == OBJECT_PROVIDER
+            && !known.any(|other| public_name(&other.namespace, &other.name) == name.replace('.', "-"))
+        {
+            write.warn(format!("there is no Middleware {name} yet: the routes that name it are closed until there is"));
+        }
+    }
+    for name in BTreeSet::from_iter(listed(".entrypoints")) {
+        if let Err(advice) = gateway::proxy_settings(write.view).entry_point_at(name) {
+            write.warn(advice);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Middleware and MiddlewareTCP.
+
+use skep_kubeapi::Status;
+use skep_model::route_set::{RouteBackend, SecretFile, service_of_host};
+
+use super::definitions::Definitions;
+use super::kind::TraefikKind;
+use super::services;
+use crate::fields::{Fields, Use};
+use crate::namespaces;
+use crate::routes::annotations::server_in;
+use crate::routes::values::Field;
+
+const TYPES: Fields = &[
+    ("addPrefix basicAuth buffering circuitBreaker compress digestAuth encodedCharacters forwardAuth", Use::Done),
+    ("headers inFlightReq ipAllowList ipWhiteList passTLSClientCert rateLimit redirectRegex", Use::Done),
+    ("redirectScheme replacePath replacePathRegex retry stripPrefix stripPrefixRegex", Use::Done),
+    ("chain.middlewares.name chain.middlewares.namespace errors.status errors.statusRewrites errors.query", Use::Done),
+    ("errors.service", Use::Like(services::HTTP_FIELDS)),
+    ("contentType grpcWeb", Use::NoEffect("requests and responses pass unchanged")),
+    ("forwardAuth.tls.caSecret forwardAuth.tls.insecureSkipVerify", Use::Done),
+    ("forwardAuth.tls", Use::Refused("only caSecret and insecureSkipVerify are read")),
+    ("passTLSClientCert.info", Use::Refused("use pem, which has the whole certificate")),
+    ("rateLimit.redis", Use::Refused("leave it out, and each host counts for itself")),
+    ("plugin", Use::Refused("skep runs no plugins; ask a server with forwardAuth")),
+];
+
+pub(crate) const MIDDLEWARES: TraefikKind = TraefikKind {
+    plural: "middlewares",
+    fields: &[("spec", Use::Like(TYPES))],
+    define: |definitions, spec| define(definitions, spec, "http"),
+};
+
+pub(crate) const TCP_MIDDLEWARES: TraefikKind = TraefikKind {
+    plural: "middlewaretcps",
+    fields: &[
+        ("spec.ipAllowList spec.ipWhiteList", Use::Done),
+        ("spec.inFlightConn", Use::Refused("limit the connections in the server")),
+    ],
+    define: |definitions, spec| define(definitions, spec, "tcp"),
+};
+
+fn define(definitions: &mut Definitions<'_>, spec: &Field<'_>, protocol: &str) -> Result<(), Status> {
+    let (kind, options) = spec.choice("the types of middlewares")?;
+    let middleware = format!("{protocol}.middlewares.{}", definitions.own_name());
+    let section = format!("{middleware}.{kind}");
+    definitions.put(&middleware, kind, "true");
+    // These members name other objects. The rest is spelt as in labels.
+    let translated = match kind {
+        "chain" => {
+            options.check_lists("middlewares")?;
+            let names = options.get("middlewares").each(|other| definitions.reference(other))?;
+            definitions.put_list(&section, "middlewares", &names);
+            Some("middlewares")
+        }
+        "basicAuth" | "digestAuth" => {
+            definitions.put_files(&section, "usersfile", SecretFile::Users, &[options.get("secret")])?;
+            Some("secret")
+        }
+        "errors" => {
+            let name = definitions.part_name(0);
+            let service = services::target(definitions, protocol, &name, &options.get("service"))?;
+            definitions.put(&section, "service", service);
+            Some("service")
+        }
+        "forwardAuth" => {
+            call_server(definitions, &options.get("address").text()?);
+            let tls = options.get("tls");
+            definitions.copy(&format!("{section}.tls"), &tls, &["insecureSkipVerify"])?;
+            let authority = tls.get("caSecret").given(|secret| Ok(secret.clone()))?;
+            definitions.put_files(&section, "tls.ca", SecretFile::Authorities, authority.as_slice())?;
+            Some("tls")
+        }
+        _ => None,
+    };
+    let names = options.members()?.into_iter().map(|(name, _)| name).filter(|name| Some(*name) != translated);
+    definitions.copy(&section, &options, &Vec::from_iter(names))
+}
+
+/// Notes the Service that a URL names, if it does. A short name is read as a pod beside the object would read it.
+fn call_server(definitions: &mut Definitions<'_>, url: &str) {
+    let Some((host, port)) = server_in(url) else { return };
+    let is_namespace = |name: &str| namespaces::names(definitions.write.view).iter().any(|known| known == name);
+    let service = match host.split_once('.') {
+        None if !host.starts_with('[') => Some(format!("{}/{host}", definitions.namespace())),
+        Some((name, namespace)) if is_namespace(namespace) => Some(format!("{namespace}/{name}")),
+        _ => service_of_host(host),
+    };
+    if let Some(service) = service {
+        definitions
+            .set
+            .called
+            .insert(host.to_owned(), RouteBackend { service, port: port.to_owned(), ..RouteBackend::default() });
+    }
+}

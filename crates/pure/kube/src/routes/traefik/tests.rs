@@ -1,0 +1,94 @@
+use serde_json::{Value, json};
+use skep_control::routing::Routing;
+use skep_kubeapi::Status;
+
+use crate::routes::tests::{ingress, reach};
+use crate::testing::Cluster;
+
+const ADMIN_ROUTE: &str = "routes: [{match: 'Host(`a.test`) && PathPrefix(`/admin`)', middlewares: [{name: all}], \
+    services: [{name: admin, port: 80}]}]";
+
+fn put(cluster: &mut Cluster, kind: &str, name: &str, spec: &str) -> Result<Value, Status> {
+    cluster.apply(&format!(
+        "{{apiVersion: traefik.io/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}"
+    ))
+}
+
+#[test]
+fn a_route_is_closed_while_any_part_of_its_guard_is_missing() {
+    let mut cluster = Cluster::new();
+    let both = |cluster: &Cluster| [reach(cluster, "a.test/admin/x"), reach(cluster, "b.test/admin/x")];
+    cluster.apply(&ingress("open", json!({}), &["a.test Prefix /", "b.test Prefix /"])).unwrap();
+    let named = json!({"traefik.ingress.kubernetes.io/router.middlewares": "default-all@kubernetescrd"});
+    cluster.apply(&ingress("b", named, &["b.test Prefix /admin"])).unwrap();
+    put(&mut cluster, "IngressRoute", "admin", ADMIN_ROUTE).unwrap();
+    assert!(cluster.warnings[0].contains("no Middleware default-all"));
+    for (name, spec) in [
+        ("all", "chain: {middlewares: [{name: auth.v1}, {name: strip}]}"),
+        ("strip", "stripPrefix: {prefixes: [/admin]}"),
+        ("auth.v1", "basicAuth: {secret: users}"),
+    ] {
+        put(&mut cluster, "Middleware", name, spec).unwrap();
+        assert_eq!(both(&cluster), ["none", "none"], "{name}");
+    }
+    cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {any: 'a:{SHA}b'}}").unwrap();
+    assert_eq!(both(&cluster), ["admin/x", "b0/x"]);
+
+    cluster.act_as("operator:default");
+    put(&mut cluster, "IngressRoute", "admin", ADMIN_ROUTE).unwrap();
+    assert_eq!(put(&mut cluster, "Middleware", "all", "chain: {}").unwrap_err().code(), 403);
+    assert_eq!(cluster.delete("ingressroutes", "default", "admin").unwrap_err().code(), 403);
+    cluster.delete("middlewares", "default", "auth.v1").unwrap();
+    assert_eq!(both(&cluster), ["none", "none"]);
+}
+
+#[test]
+fn usual_objects_compile_without_a_problem() {
+    let mut cluster = Cluster::new();
+    cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: x}}").unwrap();
+    for (kind, name, spec) in [
+        ("Middleware", "a", "headers: {stsSeconds: 9, customResponseHeaders: {Server: ''}, sslProxyHeaders: {}}"),
+        ("Middleware", "b", "forwardAuth: {address: 'http://auth.kube-system:9091/x', authResponseHeaders: [A, B]}"),
+        ("Middleware", "c", "errors: {status: ['500-599', '404'], service: {name: pages, port: 80}}"),
+        ("Middleware", "d", "compress: {}"),
+        ("MiddlewareTCP", "a", "ipAllowList: {sourceRange: [192.0.2.0/24]}"),
+        ("ServersTransport", "a", "rootCAsSecrets: [ca], forwardingTimeouts: {dialTimeout: 3s, idleConnTimeout: 9s}"),
+        ("TLSOption", "a", "clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}"),
+        ("TLSOption", "default", "minVersion: VersionTLS13"),
+        ("TLSStore", "default", "defaultCertificate: {secretName: any}"),
+        ("TraefikService", "a", "weighted: {services: [{name: web, port: https, serversTransport: a, weight: 3}]}"),
+        ("TraefikService", "b", "mirroring: {name: a, kind: TraefikService, mirrors: [{name: x, percent: 5}]}"),
+        ("IngressRoute", "a", "routes: [{match: 'Host(`a.test`)', services: [{name: b, kind: TraefikService}]}]"),
+        ("IngressRoute", "b", "tls: {options: {name: a}}, routes: [{match: 'Host(`b.test`)'}]"),
+        ("IngressRouteTCP", "a", "tls: {}, routes: [{match: 'HostSNI(`c.test`)', services: [{name: x}, {name: z}]}]"),
+    ] {
+        put(&mut cluster, kind, name, spec).unwrap_or_else(|status| panic!("{spec}: {status}"));
+    }
+    let config = Routing::of(cluster.view()).compile(cluster.view());
+    assert_eq!(Vec::from_iter(config.problems), []);
+    assert!(config.settings.tls_options["default"].only_tls13);
+    assert_eq!(reach(&cluster, "a.test/"), "web/");
+}
+
+#[test]
+fn what_the_proxy_would_not_carry_out_is_refused() {
+    let mut cluster = Cluster::new();
+    for (kind, spec) in [
+        ("Middleware", ""),
+        ("Middleware", "plugin: {bouncer: {}}"),
+        ("Middleware", "ipAllowList: false"),
+        ("Middleware", "ipAllowList: {'': false}"),
+        ("Middleware", "ipAllowList: {sourceRanges: [192.0.2.1]}"),
+        ("Middleware", "chain: {middlewares: {name: a}}"),
+        ("IngressRoute", "routes: [{match: 'Hots(`a.test`)'}]"),
+        ("IngressRoute", "routes: [{match: 'Host(`a.test`)', middlewares: {name: a}}]"),
+        ("IngressRoute", "routes: [{match: 'Host(`a.test`)', middleware: [{name: a}]}]"),
+        ("IngressRoute", "routes: [{match: 'Host(`a.test`)', services: [{name: api@internal}]}]"),
+        ("IngressRoute", "tls: {options: [{name: a}]}"),
+        ("TLSOption", "clientAuth: {clientAuthType: RequireAndVerifyClientCert}"),
+    ] {
+        assert_eq!(put(&mut cluster, kind, "a", spec).map_err(|status| status.code()), Err(422), "{spec}");
+    }
+    put(&mut cluster, "Middleware", "a-b", "compress: {}").unwrap();
+    assert_eq!(put(&mut cluster, "Middleware", "a.b", "compress: {}").unwrap_err().code(), 422);
+}
