@@ -2,6 +2,7 @@
 //!
 //! `SKEP_PEER_SEEDS=100..200` tries other histories.
 
+mod custom;
 mod histories;
 
 use std::collections::BTreeSet;
@@ -48,6 +49,9 @@ fn essence(answer: &Value) -> Value {
         return json!({"conflicts": BTreeSet::from_iter(conflicts), "message": answer["message"]});
     }
     let metadata = &answer["metadata"];
+    if answer["kind"] == "Box" {
+        return json!({"generation": metadata["generation"], "spec": answer["spec"], "status": answer["status"]});
+    }
     // The order of the owners depends on the clock.
     let owners = metadata["managedFields"].as_array().into_iter().flatten().map(|entry| {
         let name = ["manager", "operation", "apiVersion", "subresource"].map(|key| entry[key].as_str().unwrap_or(""));
@@ -82,7 +86,8 @@ fn differences(path: &str, real: &Value, own: &Value) -> Vec<String> {
 fn generated_patches_and_applies_give_the_same_objects_as_on_kubernetes() {
     let seeds = std::env::var("SKEP_PEER_SEEDS").unwrap_or_else(|_| "0..16".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
-    let histories = Vec::from_iter((first.parse().unwrap()..end.parse().unwrap()).map(history));
+    let seeds = first.parse().unwrap()..end.parse().unwrap();
+    let histories = Vec::from_iter(seeds.flat_map(|seed| [history(seed), custom::history(seed)]));
     let writes = histories.concat();
 
     let cluster = Cluster::new(1, 0);
@@ -90,10 +95,13 @@ fn generated_patches_and_applies_give_the_same_objects_as_on_kubernetes() {
     let programs = tools().with_file_name("kube-peer").join("bin");
     cluster.serve(1, "peer", &format!("BIN='{}' ADDRESS={address}{REAL_SERVER}", programs.display()));
     let setting = |name: &str| cluster.sh(&format!("kubectl config view --raw -o 'jsonpath={{..{name}}}'")).ok();
+    answers(&cluster, &setting("server"), &setting("token"), &[custom::definition()]);
     let own = answers(&cluster, &setting("server"), &setting("token"), &writes);
     let peer = format!("https://{address}:16443");
     let probe = format!("get -k -H 'Authorization: Bearer peer' {peer}/api/v1/namespaces/default/services/kubernetes");
     cluster.soon(&format!("{probe} || tail -3 peer.log"), "\"clusterIP\"");
+    answers(&cluster, &peer, "peer", &[custom::definition()]);
+    cluster.soon(&format!("get -k -H 'Authorization: Bearer peer' {peer}{}", custom::COLLECTION), "BoxList");
     let real = answers(&cluster, &peer, "peer", &writes);
 
     let mut reports = Vec::new();

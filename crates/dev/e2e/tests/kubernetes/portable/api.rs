@@ -74,3 +74,18 @@ fn move_from_client_side_to_server_side_apply(cluster: &Cluster) {
     apply("--server-side", "d: new").ok();
     assert_eq!(cluster.json("cm map")["data"], json!({"a": "other", "d": "new"}));
 }
+
+#[test]
+fn a_watch_from_an_old_version_has_every_change_since() {
+    let cluster = Cluster::portable(0);
+    let version = cluster.sh("kubectl create configmap run -o 'jsonpath={.metadata.resourceVersion}'").ok();
+    cluster
+        .sh("for step in 1 2; do kubectl label --overwrite configmap run step=$step; done; kubectl delete cm run")
+        .ok();
+    let query = format!("watch=1&timeoutSeconds=5&fieldSelector=metadata.name=run&resourceVersion={version}");
+    let lines = cluster.kubectl(&["get", "--raw", &format!("/api/v1/namespaces/default/configmaps?{query}")]).ok();
+    let events = lines.lines().map(|line| line.parse::<serde_json::Value>().expect("an event is JSON"));
+    let seen =
+        Vec::from_iter(events.map(|event| json!([event["type"], event["object"]["metadata"]["labels"]["step"]])));
+    assert_eq!(json!(seen), json!([["MODIFIED", "1"], ["MODIFIED", "2"], ["DELETED", "2"]]));
+}
