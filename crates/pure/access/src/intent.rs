@@ -6,6 +6,7 @@ use std::time::Duration;
 use skep_model::access::{Account, OpenSession, Role, SecondFactor};
 use skep_model::backup::{Target, TargetSlot};
 use skep_model::cluster::ClusterSpec;
+use skep_model::data_set::DataSet;
 use skep_model::network::NetworkSpec;
 use skep_model::node::{self, NodeSpec};
 use skep_model::registry_login::RegistryLogin;
@@ -213,7 +214,14 @@ impl ObjectWrite {
         let is_update = verb == "update" || verb == "patch";
         let is_state = subresource == "status" || ["configmaps", "endpoints", "pods"].contains(&resource.as_str());
         let is_report = (is_update && is_state) || resource == "events";
-        let is_plain = self.services.is_empty() && self.intents.is_empty() && self.privileges.is_empty();
+        let is_of_metadata = |change: &Change| match change {
+            Change::Put(resource) => resource.of_kind::<DataSet>().is_none(),
+            other => matches!(other, Change::Delete { .. }),
+        };
+        let is_plain = self.changes.iter().all(is_of_metadata)
+            && self.services.is_empty()
+            && self.intents.is_empty()
+            && self.privileges.is_empty();
         (is_update && resource == "leases") || (matches!(self.user, User::Account { .. }) && is_report && is_plain)
     }
 }

@@ -24,8 +24,16 @@ const ACCOUNT_OF_TOKEN: &str = "kubernetes.io/service-account.name";
 pub(crate) struct ServiceAccounts;
 
 /// Gives a Secret of the [`TOKEN_TYPE`] the files that a pod of its account has.
-pub(crate) fn fill_token_secret(write: &Write<'_>, secret: &mut Value) -> Result<(), Status> {
+pub(crate) fn fill_token_secret(write: &Write<'_>, secret: &mut Value, old: Option<&Value>) -> Result<(), Status> {
     let metadata = &secret["metadata"];
+    if old.is_some_and(|old| {
+        old["metadata"]["annotations"][ACCOUNT_OF_TOKEN] != metadata["annotations"][ACCOUNT_OF_TOKEN]
+    }) {
+        return Err(write.invalid(
+            format!("metadata.annotations[{ACCOUNT_OF_TOKEN}]"),
+            "the earlier token would stay valid: delete the Secret and create it again",
+        ));
+    }
     let token =
         secret_token(write.view, &write.name, metadata["uid"].text(), metadata["annotations"][ACCOUNT_OF_TOKEN].text());
     let (token, cluster) =

@@ -112,7 +112,7 @@ impl Cluster {
     /// Does what the leader does once all managers run this release.
     pub(crate) fn finish_upgrade(&mut self) {
         let batch = Batch::new(self.now, Vec::new()).needing(skep_store::Format::NEWEST);
-        self.store.apply(self.view().index() + 1, 1, &batch).unwrap();
+        self.store_batch(&batch).unwrap();
     }
 
     /// Takes an intent through the door.

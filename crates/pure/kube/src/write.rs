@@ -18,8 +18,8 @@ use crate::{custom, documents};
 
 /// Limit of a stored object's JSON. The data of a ConfigMap or Secret has a limit of its own.
 const MAX_DOCUMENT_BYTES: usize = 512 << 10;
-/// Limit of a CustomResourceDefinition, as in Kubernetes.
-const MAX_DEFINITION_BYTES: usize = 1536 << 10;
+/// Limit of a CustomResourceDefinition. It leaves room in a batch.
+const MAX_DEFINITION_BYTES: usize = 1400 << 10;
 
 pub(crate) struct Write<'a> {
     pub(crate) view: &'a View,

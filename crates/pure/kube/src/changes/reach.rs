@@ -122,7 +122,16 @@ impl Search<'_> {
                 .take(1)
                 .for_each(|resource| self.resource(resource, old.is_none() || new.is_none())),
             _ if custom::is_custom(self.plural) => {}
-            Object::Task(old, new) => [old, new].into_iter().flatten().for_each(|task| self.task(task)),
+            Object::Task(old, new) => {
+                [old, new].into_iter().flatten().for_each(|task| self.task(task));
+                // A pod can stay in its Services after its deletion, and endpoints show that.
+                if let (Some(old), Some(new)) = (old, new)
+                    && old.desired_state != new.desired_state
+                    && self.is_of_endpoints()
+                {
+                    self.reach.namespaces.extend(new.identity().map(|identity| identity.namespace.clone()));
+                }
+            }
             // A Docker service can bring a namespace, and can change the name under which another one shows.
             Object::Service(old, new)
                 if [old, new].into_iter().flatten().all(|service| service.spec.workload.is_some()) =>
@@ -136,6 +145,8 @@ impl Search<'_> {
     fn resource(&mut self, resource: &resource::Resource, comes_or_goes: bool) {
         let is_object = resource.of_kind::<Document>().is_some() || resource.of_kind::<DataSet>().is_some();
         match (&resource.owner, ObjectName::parse(&resource.name).filter(|_| is_object)) {
+            // Locks are kept in their annotations. Other kinds see only the backends that they are compiled to.
+            (_, Some(object)) if object.resource == "endpoints" && !self.is_of_endpoints() && !comes_or_goes => {}
             (_, Some(object)) => self.document(object, comes_or_goes),
             _ if resource.of_kind::<WriteCount>().is_some() || custom::is_custom(self.plural) => {}
             (Some(Owner::Service(id)), _) => {
@@ -210,7 +221,13 @@ impl Search<'_> {
 
     fn workload(&mut self, id: &ServiceId) {
         let Some(service) = self.views.iter().find_map(|view| view.service(id)) else { return };
-        let ObjectName { namespace, name, .. } = names::workload_of(service);
+        let ObjectName { resource, namespace, name } = names::workload_of(service);
+        if resource == "pods" && self.is("replicasets replicationcontrollers") {
+            let workloads = self.views[1].services().filter_map(|other| other.spec.workload.as_ref());
+            let adopters =
+                workloads.filter(|set| set.object.namespace == namespace && set.adopted_pods.contains(&name));
+            self.reach.names.extend(adopters.map(|set| (namespace.clone(), set.object.name.clone())));
+        }
         if self.is(WORKLOADS) && service.spec.workload.is_none() {
             self.reach.names.insert((namespace.clone(), format!("{name}-{:.8}", id.as_str())));
         }

@@ -76,7 +76,7 @@ impl Kind for Data {
             return Ok(());
         }
         if object["type"] == accounts::TOKEN_TYPE {
-            accounts::fill_token_secret(write, object)?;
+            accounts::fill_token_secret(write, object, old)?;
         }
         let decoded = entries(object).map(|(list, key, value)| {
             let text = value.text();

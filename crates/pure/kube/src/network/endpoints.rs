@@ -77,7 +77,9 @@ fn in_scope<'a>(services: &'a Services, scope: Scope<'_>) -> Vec<(ObjectName, &'
         .0
         .iter()
         .filter_map(|(key, service)| Some((ObjectName::parse(&format!("services/{key}"))?, &**service)));
+    // The name of a slice begins with that of its Service.
     named
+        .filter(|(name, _)| scope.name.is_none_or(|wanted| wanted.starts_with(&name.name)))
         .filter(|(name, service)| scope.has_namespace(&name.namespace) && service.spec.external_name.is_none())
         .collect()
 }

@@ -1,6 +1,7 @@
 //! ResourceQuotas. Like a stack's quota they count what the objects allow, and refuse a write that raises it too far.
 
 use serde_json::{Value, json};
+use skep_control::census::is_released;
 use skep_kubeapi::{Status, catalog, quantity};
 use skep_model::kubernetes::ObjectName;
 use skep_store::View;
@@ -58,7 +59,7 @@ impl<'a> Measure<'a> {
     }
 
     /// `list` returns the namespace's stored objects of a kind.
-    fn used(&self, view: &View, list: &dyn Fn(&str) -> Vec<Value>) -> i64 {
+    fn used(&self, view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> i64 {
         let sum = |plural: &str, of: &dyn Fn(&Value) -> i64| list(plural).iter().map(of).fold(0, i64::saturating_add);
         let of_pods = |of_one: &dyn Fn(&Value) -> i64| {
             let autoscalers = list("horizontalpodautoscalers");
@@ -72,7 +73,8 @@ impl<'a> Measure<'a> {
                     ))
                 })
             });
-            sums.fold(0, i64::saturating_add)
+            sums.chain(strays(view, namespace, list).iter().map(|template| of_one(&template["spec"])))
+                .fold(0, i64::saturating_add)
         };
         match self {
             Self::Pods => of_pods(&|_| ONE),
@@ -89,6 +91,21 @@ impl<'a> Measure<'a> {
             Self::Objects(plural) => sum(plural, &|_| ONE),
         }
     }
+}
+
+/// The templates of the pods that no object counts, because they have left their workload or outlived it.
+fn strays(view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> Vec<Value> {
+    let mut templates = Vec::new();
+    for service in view.services_of(namespace) {
+        let owner = names::workload_of(service);
+        let is_orphaned =
+            service.remains().is_some() && list(&owner.resource).iter().all(|object| object.name() != owner.name);
+        let tasks = view
+            .tasks_of_service(&service.id)
+            .filter(|task| task.is_live() && (is_orphaned || is_released(view, task)));
+        templates.extend(tasks.filter_map(|task| task.identity()?.template.parse::<Value>().ok()));
+    }
+    templates
 }
 
 /// The pods that an object can have at once, without those of a surge.
@@ -140,8 +157,8 @@ pub(crate) fn check(write: &Write<'_>) -> Result<(), Status> {
             {
                 return Err(write.forbidden(format!("failed quota: {title}: must specify {key} for every container")));
             }
-            let before = measure.used(view, &|plural| documents::list(view, plural, namespace));
-            let after = measure.used(view, &|plural| write.documents(plural, namespace));
+            let before = measure.used(view, &write.name.namespace, &|plural| documents::list(view, plural, namespace));
+            let after = measure.used(view, &write.name.namespace, &|plural| write.documents(plural, namespace));
             if after > before.max(quantity::millis(&hard.as_str().into()).unwrap_or(i64::MAX)) {
                 let [more, used] = [after - before, before].map(shown);
                 return Err(write.forbidden(format!(
@@ -194,8 +211,10 @@ impl Kind for ResourceQuotas {
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
         let list = |plural: &str| documents::list(view, plural, Some(object.namespace()));
         let hard = object["spec"]["hard"].text_map();
-        let used =
-            Value::from_iter(hard.keys().filter_map(|key| Some((key, shown(Measure::parse(key)?.used(view, &list))))));
+        let used = Value::from_iter(
+            hard.keys()
+                .filter_map(|key| Some((key, shown(Measure::parse(key)?.used(view, object.namespace(), &list))))),
+        );
         object["status"] = json!({"hard": hard, "used": used});
         0
     }

@@ -49,9 +49,10 @@ impl Cursor {
     pub fn resume(version: u64, log: &ChangeLog, target: Target, shape: Shape) -> Result<Self, Status> {
         let index = version / 2;
         let mut cursor = Self { target, shape, index, unsent: VecDeque::new() };
-        // A watch of one object has no further event in an entry, so that entry may have left the log.
-        if version.is_multiple_of(2) && cursor.target.name.is_empty() {
-            let steps = log.steps_after(index.saturating_sub(1), 1)?;
+        if version.is_multiple_of(2) {
+            let steps = log.steps_after(index.saturating_sub(1), 1);
+            // A watch of one object begins at the version of that object, which may be where the log begins.
+            let steps = if cursor.target.name.is_empty() { steps? } else { steps.unwrap_or_default() };
             steps.iter().filter(|step| step.index() == index).for_each(|step| cursor.pass(step));
             cursor.unsent.pop_front();
         }

@@ -49,6 +49,8 @@ fn object(spec: &str) -> String {
 
 fn defined() -> Cluster {
     let mut cluster = Cluster::new();
+    assert!(cluster.apply(DEFINITION).unwrap_err().message().contains("finish the upgrade"));
+    cluster.finish_upgrade();
     cluster.apply(DEFINITION).unwrap();
     cluster
 }

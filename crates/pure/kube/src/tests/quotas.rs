@@ -13,6 +13,7 @@ const QUOTA: &str = "{apiVersion: v1, kind: ResourceQuota, metadata: {name: smal
 #[test]
 fn a_range_gives_defaults_to_new_templates_only() {
     let mut cluster = Cluster::new();
+    cluster.finish_upgrade();
     let [old, new] = ["old", "new"].map(|name| deployment("default", name, json!({})).to_string());
     cluster.apply(&old).unwrap();
     cluster.apply(RANGE).unwrap();
@@ -31,6 +32,7 @@ fn a_range_gives_defaults_to_new_templates_only() {
 #[test]
 fn a_quota_refuses_growth_beyond_it() {
     let mut cluster = Cluster::new();
+    cluster.finish_upgrade();
     let web = deployment("default", "web", json!({})).to_string();
     cluster.apply(QUOTA).unwrap();
     assert!(cluster.apply(&web).unwrap_err().message().contains("must specify limits.memory"));
@@ -40,5 +42,9 @@ fn a_quota_refuses_growth_beyond_it() {
         |count: u32| cluster.patch("deployments/scale", "default", "web", json!({"spec": {"replicas": count}}));
     scale(2).unwrap();
     assert!(scale(3).unwrap_err().message().contains("exceeded quota: small, requested: limits.memory=64Mi"));
+    cluster.settle();
+    cluster
+        .send("deployments", "default", "web", crate::verbs::Verb::Delete(json!({"propagationPolicy": "Orphan"})))
+        .unwrap();
     assert_eq!(cluster.get("resourcequotas", "default", "small").unwrap()["status"]["used"]["limits.memory"], "128Mi");
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, catalog, defaults, validate};
 use skep_model::kubernetes::ObjectName;
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::owners;
 use super::removal::{self, Cascade};
@@ -17,6 +17,9 @@ use crate::{custom, meta, quotas, registry, workloads};
 const MAX_FOLLOW_UPS: usize = 2000;
 /// Limit of the stored objects of one kind in one namespace. Every manager holds them in memory.
 const MAX_OBJECTS: usize = 10_000;
+/// A manager of release 0.2 would store objects of these kinds, but neither carry them out nor delete them.
+const SINCE_THIRD_FORMAT: [&str; 5] =
+    [custom::DEFINITIONS, "limitranges", "podtemplates", "resourcequotas", "runtimeclasses"];
 /// The metadata that a client cannot set.
 const SET_BY_SERVER: [&str; 5] =
     ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
@@ -42,6 +45,9 @@ pub(super) fn store(
     let resource = resource_of(write.view, &write.name.resource)?;
     old.iter_mut().chain([&mut object]).for_each(remove_computed);
     set_metadata(write, &mut object, old.as_ref());
+    if SINCE_THIRD_FORMAT.contains(&resource.stored_as()) && write.view.format() < Format::THIRD {
+        return Err(write.forbidden("this kind needs release 0.3 of skep on every host: finish the upgrade first"));
+    }
     quotas::apply_limits(write, &mut object, old.as_ref())?;
     let mut causes = validate::object(resource, &object, old.as_ref());
     causes.extend(Table::of(kind.fields()).refusals(&object));

@@ -1,4 +1,4 @@
-//! Separates an object from its status in a write. Only the subresource `status` changes that, and nothing else.
+//! Separates an object from its status in a write. Only the subresource `status` changes that.
 
 use serde_json::Value;
 use skep_kubeapi::Status;
@@ -40,8 +40,11 @@ pub(super) fn confine(request: &Request, mut wanted: Value, live: Option<&Value>
     };
     let mut confined = live.clone();
     copy_member(&mut confined, &wanted, "status");
-    // As in Kubernetes, a controller of Ingresses or load balancers can leave notes with the status.
-    let notes = matches!(request.resource.stored_as(), "ingresses" | "services").then_some("annotations");
+    // As in Kubernetes, a controller can leave notes with the status of a built-in kind.
+    let notes = ["annotations", "labels"].into_iter().filter(|key| match *key {
+        "labels" => request.resource.stored_as() == "pods",
+        _ => request.resource.custom.is_none(),
+    });
     for key in ["resourceVersion", "uid", "managedFields"].into_iter().chain(notes) {
         copy_member(&mut confined["metadata"], &wanted["metadata"], key);
     }
