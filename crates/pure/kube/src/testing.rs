@@ -43,6 +43,10 @@ pub(crate) fn yaml(text: &str) -> Value {
 
 impl Cluster {
     pub(crate) fn new() -> Self {
+        Self::in_format(Format::NEWEST)
+    }
+
+    pub(crate) fn in_format(format: Format) -> Self {
         let user = User::Person { name: "tester".into(), role: Role::Admin };
         let mut swarm = Self {
             store: Store::new(),
@@ -53,7 +57,7 @@ impl Cluster {
             warnings: Vec::new(),
         };
         let founding = membership::found(cluster::Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
-        let first = Batch::new(START, [founding, vec![Change::Migrate]].concat()).needing(Format::NEWEST);
+        let first = Batch::new(START, [founding, vec![Change::Migrate]].concat()).needing(format);
         swarm.store.apply(1, 1, &first).unwrap();
         (1..=3).for_each(|number| swarm.add_node(number));
         let switch = [("kubernetes.enabled".to_owned(), Some("true".to_owned()))];
@@ -111,7 +115,7 @@ impl Cluster {
 
     /// Does what the leader does once all managers run this release.
     pub(crate) fn finish_upgrade(&mut self) {
-        let batch = Batch::new(self.now, Vec::new()).needing(skep_store::Format::NEWEST);
+        let batch = Batch::new(self.now, Vec::new()).needing(Format::NEWEST);
         self.store_batch(&batch).unwrap();
     }
 

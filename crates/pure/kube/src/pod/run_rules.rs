@@ -50,7 +50,7 @@ pub(super) fn spare_older_pods(write: &mut Write<'_>, identity: &PodIdentity, se
         setup.containers.iter_mut().for_each(|container| container.rules = RunRules::default());
         write.warn(
             "the settings of termination messages, the grace periods of probes and the order of postStart hooks apply \
-             from the first change of the pods' template after all managers are upgraded",
+             from the first change of the pods' template after all hosts are upgraded",
         );
     }
 }

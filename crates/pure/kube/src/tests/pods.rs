@@ -270,7 +270,7 @@ fn an_unchanged_manifest_keeps_the_pods_that_lack_its_run_rules() {
         let task = task(cluster);
         (task.id.clone(), task.spec.setup().unwrap().containers[0].rules.message.falls_back_to_log)
     };
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::in_format(skep_store::Format::RESOURCES);
     let (id, _) = apply(&mut cluster, "");
     cluster.finish_upgrade();
     assert_eq!(apply(&mut cluster, ""), (id, false));

@@ -175,10 +175,7 @@ impl Preparation {
 
     /// Programs count on this file, and only root could create it. The pod's tmpfs limits its size.
     fn mount_termination_log(&mut self, target: &str) -> io::Result<()> {
-        // A mount point in the host's own /dev would stay there.
-        let is_in_the_way =
-            |path: &Path| path == Path::new(target) || (path == Path::new("/dev") && target.starts_with("/dev/"));
-        if self.mounts.iter().any(|mount| is_in_the_way(&mount.destination)) {
+        if !has_room_for(&self.mounts, Path::new(target)) {
             return Ok(());
         }
         let file = self.engine.termination_file(&self.record);
@@ -223,4 +220,25 @@ fn bind_part(volume: &Path, part: &str, folder: &Path, name: &str) -> io::Result
     // Otherwise removing this bind would also unmount what the host has mounted below a hostPath.
     rustix::mount::mount_change(&bound, MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
     Ok(bound)
+}
+
+/// Whether a file can be mounted at `target`. A read-only mount takes no mount point, and the host's /dev gets none.
+fn has_room_for(mounts: &[SpecMount], target: &Path) -> bool {
+    let around = mounts.iter().filter(|mount| target.starts_with(&mount.destination));
+    let Some(innermost) = around.max_by_key(|mount| &mount.destination) else { return true };
+    let is_read_only = innermost.options.iter().any(|option| option == "ro");
+    !is_read_only && innermost.destination != target && innermost.destination != Path::new("/dev")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_termination_file_needs_a_writable_place() {
+        let mounts = [("/etc/work", false), ("/etc", true), ("/dev", false)]
+            .map(|(target, is_read_only)| SpecMount::bind(target, "/source", "", is_read_only));
+        let targets = ["/end", "/etc/work/end", "/etc/end", "/etc/work", TERMINATION_LOG];
+        assert_eq!(targets.map(|target| has_room_for(&mounts, Path::new(target))), [true, true, false, false, false]);
+    }
 }
