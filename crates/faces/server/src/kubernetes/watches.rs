@@ -25,6 +25,9 @@ const MAX_SECONDS: u64 = 86_400;
 /// Least time between two bookmarks. They are sent only if the swarm has changed.
 const BOOKMARK_PAUSE: Duration = Duration::from_secs(10);
 
+/// A watch outlasts its kind by this time, in which an operator hears of the deleted definition. kopf fails otherwise.
+const NOTICE_TIME: Duration = Duration::from_secs(5);
+
 struct Watch {
     face: Arc<Face>,
     /// `None` once the watch is over.
@@ -110,6 +113,7 @@ impl Watch {
                 return Ok(Instant::now() < self.ends_at);
             }
             if !cursor.is_served(&view) {
+                tokio::time::sleep(NOTICE_TIME).await;
                 return Ok(false);
             }
             drop(view);
