@@ -104,8 +104,7 @@ pub(crate) fn may_grant(view: &View, user: &User, namespace: &str, granted: &[Ac
     let not_held = |what: String| {
         format!("user {:?} is attempting to grant RBAC permissions not currently held: {what}", user.name())
     };
-    let mut actions =
-        granted.iter().filter(|rule| !held.contains(rule)).flat_map(|rule| rules::actions_of(rule, namespace));
+    let mut actions = granted.iter().flat_map(|rule| rules::actions_of(rule, namespace));
     let is_missing = |action: &Action| !held.iter().any(|rule| action.is_allowed_by(rule));
     if let Some(action) = actions.by_ref().take(MAX_GRANTED_ACTIONS).find(is_missing) {
         return Err(not_held(action.to_string()));

@@ -128,6 +128,13 @@ fn listed_rules(role: &Value) -> Vec<AccessRule> {
     rules
 }
 
+/// Release 0.2.0 compiled a rule about URLs without its paths. The leader compiles such roles again.
+pub(crate) fn roles_without_paths(view: &View) -> impl Iterator<Item = ObjectName> {
+    let lacks_paths = |rule: &AccessRule| is_about_urls(rule) && rule.resources.is_empty();
+    let outdated = view.all::<RuleSet>().filter(move |stored| stored.spec.0.iter().any(lacks_paths));
+    outdated.filter_map(|stored| ObjectName::parse(stored.name))
+}
+
 fn is_aggregate(role: &Value) -> bool {
     role["aggregationRule"].is_object()
 }

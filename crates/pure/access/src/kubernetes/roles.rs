@@ -28,31 +28,65 @@ pub const AGGREGATE_TO: &str = "rbac.authorization.k8s.io/aggregate-to-";
 
 const READ: &str = "get list watch";
 const READ_AND_WRITE: &str = "get list watch create update patch delete deletecollection";
-/// The groups of the kinds below, besides the core group. A custom kind may have the same plural in another.
-const GROUPS: &str = "apiextensions.k8s.io apps authentication.k8s.io authorization.k8s.io autoscaling batch \
-    coordination.k8s.io discovery.k8s.io events.k8s.io extensions gateway.networking.k8s.io metrics.k8s.io \
-    networking.istio.io networking.k8s.io node.k8s.io policy rbac.authorization.k8s.io scheduling.k8s.io \
-    security.istio.io storage.k8s.io";
-const APPLICATIONS: &str = "configmaps controllerrevisions cronjobs daemonsets deployments deployments/scale endpoints \
-    endpointslices events gateways horizontalpodautoscalers httproutes ingresses jobs leases networkpolicies \
-    persistentvolumeclaims poddisruptionbudgets pods pods/log podtemplates referencegrants replicasets \
-    replicasets/scale replicationcontrollers replicationcontrollers/scale serviceaccounts services statefulsets \
-    statefulsets/scale tcproutes";
-const ISTIO: &str = "authorizationpolicies destinationrules peerauthentications virtualservices";
-const ONLY_READ: &str = "cronjobs/status daemonsets/status deployments/status horizontalpodautoscalers/status \
-    ingresses/status jobs/status limitranges namespaces persistentvolumeclaims/status pods/status replicasets/status \
-    namespaces/status poddisruptionbudgets/status replicationcontrollers/status resourcequotas resourcequotas/status \
-    services/status statefulsets/status";
+const CORE: &str = "";
+const RBAC: &str = "rbac.authorization.k8s.io";
+const GATEWAY: &str = "gateway.networking.k8s.io";
+const AUTHENTICATION: &str = "authentication.k8s.io";
+const AUTHORIZATION: &str = "authorization.k8s.io";
+
+/// Groups with their resources. A custom kind may have the same plural in another group.
+type Kinds = &'static [(&'static str, &'static str)];
+
+const APPLICATIONS: Kinds = &[
+    (CORE, "configmaps endpoints events persistentvolumeclaims pods pods/log podtemplates"),
+    (CORE, "replicationcontrollers replicationcontrollers/scale serviceaccounts services"),
+    ("apps", "controllerrevisions daemonsets deployments replicasets statefulsets"),
+    ("apps", "deployments/scale replicasets/scale statefulsets/scale"),
+    ("autoscaling", "horizontalpodautoscalers"),
+    ("batch", "cronjobs jobs"),
+    ("coordination.k8s.io", "leases"),
+    ("discovery.k8s.io", "endpointslices"),
+    ("events.k8s.io", "events"),
+    (GATEWAY, "gateways httproutes referencegrants tcproutes"),
+    ("networking.istio.io", "destinationrules gateways virtualservices"),
+    ("networking.k8s.io", "ingresses networkpolicies"),
+    ("policy", "poddisruptionbudgets"),
+    ("security.istio.io", "authorizationpolicies peerauthentications"),
+];
+/// All of Traefik's kinds are in a namespace.
+const TRANSLATED: Kinds = &[
+    ("cert-manager.io", "certificaterequests certificates issuers"),
+    ("traefik.containo.us", ANY),
+    ("traefik.io", ANY),
+];
+const ONLY_READ: Kinds = &[
+    (CORE, "limitranges namespaces namespaces/status persistentvolumeclaims/status pods/status"),
+    (CORE, "replicationcontrollers/status resourcequotas resourcequotas/status services/status"),
+    ("apps", "daemonsets/status deployments/status replicasets/status statefulsets/status"),
+    ("autoscaling", "horizontalpodautoscalers/status"),
+    ("batch", "cronjobs/status jobs/status"),
+    ("metrics.k8s.io", "pods"),
+    ("networking.k8s.io", "ingresses/status"),
+    ("policy", "poddisruptionbudgets/status"),
+];
 /// Reading these is as good as writing. A shell begins with a GET, too.
-const CONFIDENTIAL: &str = "secrets pods/attach pods/eviction pods/exec pods/portforward pods/proxy \
-    serviceaccounts/token services/proxy";
-const RIGHTS: &str = "roles rolebindings";
-const CLUSTER: &str = "clusterrolebindings clusterroles customresourcedefinitions gatewayclasses ingressclasses nodes \
-    nodes/metrics persistentvolumes priorityclasses runtimeclasses storageclasses";
-const CERT_MANAGER: &str = "cert-manager.io";
-const CERTIFICATES: &str = "certificaterequests certificates issuers";
-/// All kinds of these groups are in a namespace.
-const TRAEFIK: &str = "traefik.io traefik.containo.us";
+const CONFIDENTIAL: Kinds = &[
+    (CORE, "pods/attach pods/eviction pods/exec pods/portforward pods/proxy"),
+    (CORE, "secrets serviceaccounts/token services/proxy"),
+];
+const RIGHTS: Kinds = &[(RBAC, "roles rolebindings")];
+const CLUSTER: Kinds = &[
+    (CORE, "nodes nodes/metrics persistentvolumes"),
+    ("apiextensions.k8s.io", "customresourcedefinitions"),
+    ("cert-manager.io", "clusterissuers"),
+    (GATEWAY, "gatewayclasses"),
+    ("metrics.k8s.io", "nodes"),
+    ("networking.k8s.io", "ingressclasses"),
+    ("node.k8s.io", "runtimeclasses"),
+    (RBAC, "clusterrolebindings clusterroles"),
+    ("scheduling.k8s.io", "priorityclasses"),
+    ("storage.k8s.io", "storageclasses"),
+];
 const HEALTH_URLS: &str = "/healthz /livez /readyz /version /version/";
 const DISCOVERY_URLS: &str = "/api /api/* /apis /apis/* /openapi /openapi/*";
 
@@ -60,54 +94,49 @@ fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn own_groups() -> Vec<String> {
-    std::iter::once(String::new()).chain(words(GROUPS)).collect()
+fn rule(group: &str, verbs: &str, resources: &str) -> AccessRule {
+    AccessRule { verbs: words(verbs), groups: vec![group.to_owned()], resources: words(resources), names: Vec::new() }
 }
 
-/// The rule holds in all [`GROUPS`], because charts grant a kind in several at once, such as `apps` and `extensions`.
-fn rule(verbs: &str, resources: &str) -> AccessRule {
-    AccessRule { groups: own_groups(), verbs: words(verbs), resources: words(resources), names: Vec::new() }
+fn in_own_groups(verbs: &str, kinds: &[Kinds]) -> Vec<AccessRule> {
+    kinds.concat().into_iter().map(|(group, resources)| rule(group, verbs, resources)).collect()
 }
 
-fn rule_in(groups: &str, verbs: &str, resources: &str) -> AccessRule {
-    AccessRule { verbs: words(verbs), groups: words(groups), resources: words(resources), names: Vec::new() }
+/// For those who write roles: charts grant a kind in several groups at once, or with `apiGroups: ["*"]`.
+fn in_any_group(verbs: &str, kinds: &[Kinds]) -> AccessRule {
+    let resources = Vec::from_iter(kinds.concat().into_iter().map(|(_, resources)| resources));
+    rule(ANY, verbs, &resources.join(" "))
 }
 
 fn urls(paths: &str) -> AccessRule {
     rule_about_urls(words("get"), words(paths))
 }
 
-/// The kinds of a namespace that `view` reads and `edit` writes.
-fn applications(verbs: &str) -> Vec<AccessRule> {
-    vec![
-        rule(verbs, APPLICATIONS),
-        rule(verbs, ISTIO),
-        rule_in(CERT_MANAGER, verbs, CERTIFICATES),
-        rule_in(TRAEFIK, verbs, ANY),
-    ]
-}
-
 fn fixed(name: &str) -> Vec<AccessRule> {
     match name {
-        "cluster-admin" => vec![rule_in(ANY, ANY, ANY), rule_about_urls(words(ANY), words(ANY))],
-        "system:aggregate-to-admin" => vec![rule(READ_AND_WRITE, RIGHTS), rule("create", "localsubjectaccessreviews")],
-        "system:aggregate-to-edit" => [applications(READ_AND_WRITE), vec![rule(READ_AND_WRITE, CONFIDENTIAL)]].concat(),
-        "system:aggregate-to-view" => [applications(READ), vec![rule(READ, ONLY_READ)]].concat(),
-        "system:auth-delegator" => vec![
-            rule_in("authentication.k8s.io", "create", "tokenreviews"),
-            rule_in("authorization.k8s.io", "create", "subjectaccessreviews"),
+        "cluster-admin" => vec![rule(ANY, ANY, ANY), rule_about_urls(words(ANY), words(ANY))],
+        "system:aggregate-to-admin" => vec![
+            in_any_group(READ_AND_WRITE, &[APPLICATIONS, CONFIDENTIAL, RIGHTS]),
+            in_any_group(READ, &[ONLY_READ]),
+            rule(AUTHORIZATION, "create", "localsubjectaccessreviews"),
         ],
-        "system:basic-user" => {
-            vec![rule("create", "selfsubjectaccessreviews selfsubjectreviews selfsubjectrulesreviews")]
+        "system:aggregate-to-edit" => in_own_groups(READ_AND_WRITE, &[APPLICATIONS, TRANSLATED, CONFIDENTIAL]),
+        "system:aggregate-to-view" => in_own_groups(READ, &[APPLICATIONS, TRANSLATED, ONLY_READ]),
+        "system:auth-delegator" => {
+            vec![rule(AUTHENTICATION, "create", "tokenreviews"), rule(AUTHORIZATION, "create", "subjectaccessreviews")]
         }
+        "system:basic-user" => vec![
+            rule(AUTHENTICATION, "create", "selfsubjectreviews"),
+            rule(AUTHORIZATION, "create", "selfsubjectaccessreviews selfsubjectrulesreviews"),
+        ],
         "system:discovery" => vec![urls(HEALTH_URLS), urls(DISCOVERY_URLS)],
         "system:kubelet-api-admin" => {
-            vec![rule(READ, "nodes"), rule(ANY, "nodes/healthz nodes/metrics nodes/pods nodes/proxy")]
+            vec![rule(CORE, READ, "nodes"), rule(CORE, ANY, "nodes/healthz nodes/metrics nodes/pods nodes/proxy")]
         }
-        "system:monitoring" => vec![urls(HEALTH_URLS), urls("/metrics"), rule("get", "nodes/metrics")],
+        "system:monitoring" => vec![urls(HEALTH_URLS), urls("/metrics"), rule(CORE, "get", "nodes/metrics")],
         "system:public-info-viewer" => vec![urls(HEALTH_URLS)],
         "extension-apiserver-authentication-reader" => {
-            vec![AccessRule { names: words("extension-apiserver-authentication"), ..rule(READ, "configmaps") }]
+            vec![AccessRule { names: words("extension-apiserver-authentication"), ..rule(CORE, READ, "configmaps") }]
         }
         _ => Vec::new(),
     }
@@ -155,17 +184,17 @@ pub(super) fn of_skep_role(view: &View, role: &Role, namespace: &str) -> Vec<Acc
     };
     let mut rules = of_readers(view);
     // The URL of a new namespace has no name, so the door checks which one it is.
-    rules.push(rule("create", "namespaces"));
-    rules.push(AccessRule { names: stacks.iter().cloned().collect(), ..rule("update patch delete", "namespaces") });
+    rules.push(rule(CORE, "create", "namespaces"));
+    rules.push(AccessRule {
+        names: stacks.iter().cloned().collect(),
+        ..rule(CORE, "update patch delete", "namespaces")
+    });
     if stacks.contains(namespace) {
         rules.extend(built_in(view, "admin"));
-        // It has all custom kinds here anyway, so it may grant its kinds with `apiGroups: ["*"]`.
-        let groups = own_groups();
-        let of_own_kinds = Vec::from_iter(rules.iter().filter(|rule| rule.groups == groups).cloned());
-        rules.extend(of_own_kinds.into_iter().map(|rule| AccessRule { groups: words(ANY), ..rule }));
+        rules.push(in_any_group(READ, &[CLUSTER]));
         // A request for a kind without namespaces never has one, so these rules do not reach it.
         for (plural, group) in custom_kinds(view) {
-            rules.push(rule_in(group, ANY, &format!("{plural} {plural}/finalizers {plural}/scale {plural}/status")));
+            rules.push(rule(group, ANY, &format!("{plural} {plural}/finalizers {plural}/scale {plural}/status")));
         }
     }
     rules
@@ -174,17 +203,13 @@ pub(super) fn of_skep_role(view: &View, role: &Role, namespace: &str) -> Vec<Acc
 /// Of all that charts add to `view`, skep's readers get only the reading of custom resources.
 fn of_readers(view: &View) -> Vec<AccessRule> {
     let mut rules = fixed("system:aggregate-to-view");
-    rules.extend([
-        rule(READ, RIGHTS),
-        rule(READ, CLUSTER),
-        rule_in(CERT_MANAGER, READ, "clusterissuers"),
-        urls("/metrics"),
-    ]);
+    rules.extend(in_own_groups(READ, &[RIGHTS, CLUSTER]));
+    rules.push(urls("/metrics"));
     let added = added_to(view, "view");
     for (plural, group) in custom_kinds(view) {
         let listing = Action { verb: "list".into(), group: group.into(), resource: plural.into(), ..Action::default() };
         if added.iter().any(|rule| listing.is_allowed_by(rule)) {
-            rules.push(rule_in(group, READ, plural));
+            rules.push(rule(group, READ, plural));
         }
     }
     rules

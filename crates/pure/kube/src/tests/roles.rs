@@ -5,6 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_access::kubernetes::{Action, User, account_of_token, authorize, authorize_url, may_enter, pod_token};
 use skep_access::{Caller, Intent};
+use skep_model::kubernetes::rbac::{AccessRule, RuleSet};
+use skep_model::resource::Resource;
 use skep_model::service::ServiceSpec;
 
 use super::{deployment, plain};
@@ -304,4 +306,28 @@ fn a_built_in_role_does_not_cover_a_custom_kind_with_the_same_plural() {
     cluster.apply(&binding("ClusterRole", "edit")).unwrap();
     cluster.user = robot();
     assert!(may(&cluster, "create jobs.batch shop") && !may(&cluster, "get jobs.example.com shop"));
+}
+
+#[test]
+fn a_role_of_the_last_release_gets_its_urls() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&cluster_role("scraper", "", READS_METRICS)).unwrap();
+    bind_everywhere(&mut cluster, "scraper");
+    let rules = RuleSet(vec![AccessRule { verbs: vec!["get".into()], ..AccessRule::default() }]);
+    let outdated = Resource::new("clusterroles//scraper", rules);
+    let owner = cluster.view().resource(&outdated.key()).unwrap().owner.clone();
+    cluster.commit(vec![cluster.view().put(outdated.owned_by(owner))]);
+    authorize_url(cluster.view(), &robot(), "get", "/metrics").unwrap_err();
+    cluster.settle();
+    authorize_url(cluster.view(), &robot(), "get", "/metrics").unwrap();
+}
+
+#[test]
+fn a_viewer_lists_every_built_in_kind_but_secrets() {
+    let mut cluster = Cluster::new();
+    cluster.act_as("read-only");
+    let served =
+        skep_kubeapi::catalog::ALL.iter().filter(|kind| kind.refusal.is_none() && kind.verbs().contains(&"list"));
+    let hidden = served.filter(|kind| !may(&cluster, &format!("list {}.{}", kind.plural, kind.group)));
+    assert_eq!(Vec::from_iter(hidden.map(|kind| kind.plural)), ["secrets"]);
 }

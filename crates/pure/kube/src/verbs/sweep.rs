@@ -54,6 +54,7 @@ pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Opt
     let sets = storage::sets_without_claims(view)
         .into_iter()
         .chain(crate::routes::cert_manager::undelivered(view))
+        .chain(crate::rbac::roles_without_paths(view))
         .filter(|name| !closing.contains(&name.namespace) && !refused.contains(name));
     deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, recompile))).next()
 }
