@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use skep_access::KUBELET_PORT;
 use skep_model::NodeId;
+use skep_model::encryption::is_public;
 use tokio::io::{AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,6 +22,7 @@ use crate::member::Member;
 /// TLS record begins so.
 pub const KUBELET_GREETING: u8 = b'K';
 const MAX_CONNECTIONS: usize = 256;
+const MAX_PER_SOURCE: usize = 32;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 
@@ -42,19 +43,29 @@ async fn serve(member: Weak<Member>, api_port: u16) {
         return tracing::warn!("nodes serve no metrics on port {KUBELET_PORT}: set kubernetes.port to another one");
     }
     let listener = listen().await;
-    let mut connections = JoinSet::new();
+    let mut connections = Vec::<(Ipv4Addr, AbortOnDropHandle<_>)>::new();
     loop {
-        let Ok((client, _)) = listener.accept().await else {
+        let Ok((client, SocketAddr::V4(peer))) = listener.accept().await else {
             // The daemon may be out of file descriptors.
             sleep(RETRY_PERIOD).await;
             continue;
         };
         let Some(member) = member.upgrade() else { return };
-        while connections.try_join_next().is_some() {}
-        if connections.len() < MAX_CONNECTIONS {
-            connections.spawn(pass_on(client, member.node_id(), api_addresses(&member, api_port)));
+        let source = *peer.ip();
+        connections.retain(|(_, task)| !task.is_finished());
+        let of_source = connections.iter().filter(|(other, _)| *other == source).count();
+        if is_insider(&member, source) && of_source < MAX_PER_SOURCE && connections.len() < MAX_CONNECTIONS {
+            let task = tokio::spawn(pass_on(client, member.node_id(), api_addresses(&member, api_port)));
+            connections.push((source, AbortOnDropHandle::new(task)));
         }
     }
+}
+
+/// A host on the internet must not lead strangers to a manager whose API is behind a firewall.
+fn is_insider(member: &Member, source: Ipv4Addr) -> bool {
+    let assignments = member.assignments();
+    !is_public(source)
+        || assignments.borrow().iter().flat_map(|newest| newest.set.nodes.values()).any(|node| node.vtep == source)
 }
 
 async fn listen() -> TcpListener {
