@@ -68,7 +68,14 @@ fn start_prometheus(cluster: &Cluster) {
     let manual = include_str!("../../../../../docs/kubernetes/monitoring.md");
     let examples = Vec::from_iter(manual.split("```").filter_map(|block| block.strip_prefix("yaml")));
     cluster.apply(examples[0]);
-    cluster.write("prometheus.yml", &format!("global: {{scrape_interval: 3s}}{}", examples[1]));
+    // Debian's build has no discovery for Kubernetes, so this reads the same fields of the nodes.
+    let targets = ["node1", "node2"].map(|node| {
+        let address = cluster.get(&format!("node {node}"), "{.status.addresses[0].address}:{..kubeletEndpoint.Port}");
+        format!("{{targets: ['{address}'], labels: {{instance: {node}}}}}")
+    });
+    let jobs =
+        examples[1].replace("kubernetes_sd_configs", "static_configs").replace("{role: node}", &targets.join(", "));
+    cluster.write("prometheus.yml", &format!("global: {{scrape_interval: 3s}}{jobs}"));
     cluster.sh("kubectl create configmap prometheus --from-file prometheus.yml").ok();
     cluster.apply(include_str!("clients/prometheus.yaml"));
 }
