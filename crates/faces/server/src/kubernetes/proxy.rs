@@ -1,5 +1,7 @@
 //! The subresource `proxy`. The manager speaks HTTP with the pod, through a tunnel that the pod's host opens.
 
+use std::future::ready;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use skep_kubeapi::Status;
 use skep_outbound::tls::AnyServer;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
+use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::answer::Result;
 use super::client::Client;
@@ -78,8 +81,9 @@ pub(super) async fn serve(face: &Face, client: Client, target: Target, mut reque
         let server = tokio::time::timeout(CONNECT_TIMEOUT, connect(&face.state, &errand, tls_name)).await??;
         Ok::<_, BoxError>(remote::relay(&face.state, server, request, lapse.clone().boxed()).await?)
     };
+    let unreachable = |error| unavailable(format!("error trying to reach service: {error}"));
     let response = tokio::select! {
-        answered = answered => answered.map_err(|error| unavailable(format!("error trying to reach service: {error}")))?,
+        answered = answered => answered.map_err(unreachable)?,
         () = lapse.clone() => return Err(unavailable("the client's access has ended")),
     };
     Ok(for_client(response, links, is_browser)?.map(|body| cut_off(body, lapse.boxed())))
@@ -137,7 +141,11 @@ async fn connect(
         Some(name) => {
             // The tunnel ends inside the pod, so its certificate has nothing left to prove.
             let connector = TlsConnector::from(Arc::new(AnyServer::unchecked_config()));
-            Either::Right(Box::new(connector.connect(name.into(), tunnel).await?))
+            let (reader, writer) = tokio::io::split(connector.connect(name.into(), tunnel).await?);
+            // Many servers end an answer by closing the connection without TLS's own notice.
+            let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+            let pieces = ReaderStream::new(reader).take_while(move |piece| ready(!piece.as_ref().is_err_and(is_end)));
+            Either::Right(tokio::io::join(StreamReader::new(pieces.boxed()), writer))
         }
     };
     let (server, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

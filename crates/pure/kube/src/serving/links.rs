@@ -44,7 +44,7 @@ impl Links {
         path.strip_prefix(&self.prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     }
 
-    /// Rewrites the tag at the beginning of `html`, and returns it with its old length. Returns `None` if it has no end.
+    /// Rewrites the tag that `html` begins with, and returns it with its old length. `None` means that it has no end.
     fn rewrite_tag(&self, html: &[u8]) -> Option<(Vec<u8>, usize)> {
         let (mut tag, mut rest) = (Vec::new(), html);
         loop {
@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn links_are_rewritten_wherever_the_page_is_cut() {
-        let marked = r#"1 < 2 <a title="a>b href=/c" HREF = '@/d'>href="/e"</a><!-- <a href="/f"> --><img src=@/g alt="/h">
+        let marked = r#"1 < 2 <a title="a>b href=/c" HREF = '@/d'>href="/e"</a><!-- <a href="/f"> -->
+            <img src=@/g alt="/h">
             <script src="@/i">"<a href='/j'>"</script><a href="//other.example/"><a href=k><form action="@/"><b"#;
         let html = marked.replace('@', "");
         for size in 1..=html.len() {
