@@ -21,6 +21,7 @@ use crate::ingress::rules::SourceMode;
 use crate::ingress::task::{self, NodeMacs};
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
+use crate::pod_gateway::host_id;
 use crate::sorted::entries;
 
 const EGRESS_PREFIX: &str = "skep-mesh-";
@@ -33,6 +34,8 @@ pub(super) struct Container {
     /// An earlier daemon has left rules, so the container may be using its services.
     pub(super) is_adopted: bool,
     pub(super) hold: Option<Hold>,
+    /// The host gets no maps of a large network: `nft` could not load them from an admin's saved ruleset.
+    is_host: bool,
     nft: NftSocket,
     /// Begins the name of the table with its IPv4 balancers.
     prefix: String,
@@ -91,6 +94,7 @@ impl Container {
             connections: BTreeMap::new(),
             is_adopted: !earlier_tables.is_empty(),
             hold: None,
+            is_host: *id == host_id(),
             nft,
             prefix,
             balancers,
@@ -157,7 +161,7 @@ impl Container {
         let mut parts = Vec::new();
         for (id, connection) in &self.connections {
             let Some(overlay) = plan.overlays.get(id) else { continue };
-            let network = large.get(id);
+            let network = if self.is_host { None } else { large.get(id) };
             if let Some(network) = network {
                 chained.extend(used.iter().filter_map(|vip| Some((*vip, overlay.balancers.get(vip)?))));
                 changed.include(&network.ipv4.changed);

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, NetworkMode, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
@@ -118,6 +119,10 @@ impl Host {
         .await
         .context(|| format!("create the network namespace of container {}", record.request.container_name))?;
         for endpoint in record.request.endpoints.clone() {
+            // A pod gets this network below, and only if its host is not its gateway.
+            if record.request.is_pod && endpoint.network == GWBRIDGE_NETWORK_NAME {
+                continue;
+            }
             if self.config.default_bridge || endpoint.network != DEFAULT_NETWORK {
                 self.attach(record, &namespace, &endpoint).await?;
             }
