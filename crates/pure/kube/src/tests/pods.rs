@@ -291,3 +291,15 @@ fn a_sets_pod_fails_and_is_made_again_while_its_named_node_lacks_the_port() {
     cluster.settle();
     assert_eq!(phase(&cluster), "Running");
 }
+
+#[test]
+fn an_ephemeral_volume_is_a_folder_of_the_pod_and_cannot_be_a_clone() {
+    let mount = "volumeMounts: [{name: work, mountPath: /work}]";
+    let volumes = |more: &str| {
+        let claim = "accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}";
+        format!("volumes: [{{name: work, ephemeral: {{volumeClaimTemplate: {{spec: {{{claim}, {more}}}}}}}}}]")
+    };
+    assert_eq!(task(&running(mount, &volumes(""))).spec.setup().unwrap().folders[0].name, "work");
+    let clone = volumes("dataSource: {kind: PersistentVolumeClaim, name: other}");
+    assert_eq!(Cluster::new().apply(&manifest(mount, &clone)).unwrap_err().code(), 422);
+}
