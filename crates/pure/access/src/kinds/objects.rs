@@ -6,6 +6,7 @@ use skep_model::kubernetes::{Document, ObjectName, WriteCount};
 use skep_model::resource::{ONLY, Resource, ResourceKey};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::Stack;
+use skep_model::workload::Remains;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, Refused, View};
 
@@ -155,7 +156,9 @@ fn put_service(
     }
 
     let mut spec = spec.clone();
-    request.authorize(|operator| operator.may_run(&spec, present.map(|present| &present.spec)))?;
+    // The privileges that an admin gave to a workload end when it is deleted with its pods.
+    let granted = present.filter(|present| present.remains() != Some(Remains::ReleasedPods));
+    request.authorize(|operator| operator.may_run(&spec, granted.map(|present| &present.spec)))?;
     services::check(view, &spec)?;
     services::resolve(view, &mut spec)?;
     let batch = &mut admitted.batch;

@@ -48,7 +48,7 @@ fn object(spec: &str) -> String {
 }
 
 fn defined() -> Cluster {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::in_format(skep_store::Format::RESOURCES);
     assert!(cluster.apply(DEFINITION).unwrap_err().message().contains("finish the upgrade"));
     cluster.finish_upgrade();
     cluster.apply(DEFINITION).unwrap();

@@ -232,3 +232,13 @@ fn a_taint_deletes_a_users_pod() {
     cluster.settle();
     assert!(cluster.list("pods", "default").is_empty());
 }
+
+#[test]
+fn no_deletion_leaves_a_finalizer_to_an_older_leader() {
+    let mut cluster = Cluster::in_format(skep_store::Format::RESOURCES);
+    cluster.apply(&deployment("default", "web", json!({})).to_string()).unwrap();
+    cluster.settle();
+    delete_with(&mut cluster, "deployments", "web", "Foreground");
+    assert!(cluster.warnings[0].contains("does not wait"));
+    assert!(cluster.list("deployments", "default").is_empty());
+}

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::{Resource, Status};
+use skep_store::Format;
 
 use super::removal::{self, Cascade};
 use super::request::{Outcome, Request};
@@ -81,7 +82,12 @@ fn carry_out(write: &mut Write<'_>, kind: &dyn Kind, live: &Value, options: &Val
     if name.resource == "pods" || name.resource == "nodes" {
         write.grace_seconds = options["gracePeriodSeconds"].as_u64();
     }
-    let cascade = cascade(write, options)?;
+    let mut cascade = cascade(write, options)?;
+    // An older leader would never take the finalizer off.
+    if cascade == Some(Cascade::Foreground) && write.view.format() < Format::THIRD {
+        write.warn("the deletion does not wait for pods or other dependents until all managers are upgraded");
+        cascade = Some(Cascade::Background);
+    }
     match compile::turn_to(write, name) {
         Some((_, stored)) => removal::delete(write, kind, stored, cascade)?,
         None => delete_derived(write, kind, live, cascade.unwrap_or(Cascade::Background))?,

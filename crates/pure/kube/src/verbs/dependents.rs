@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::Stored;
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::owners;
 use super::removal::Cascade;
@@ -41,7 +41,9 @@ pub(super) fn detach(write: &mut Write<'_>, owner: &Value, cascade: Cascade) -> 
         if is_going || goes_later {
             continue;
         }
-        if write.objects.len() + write.follow_ups.len() >= OBJECTS_PER_WRITE || bytes >= BYTES_PER_WRITE {
+        let is_full = write.objects.len() + write.follow_ups.len() >= OBJECTS_PER_WRITE || bytes >= BYTES_PER_WRITE;
+        // An older leader would not do the rest.
+        if is_full && write.view.format() >= Format::THIRD {
             return false;
         }
         bytes += document.json.0.len();

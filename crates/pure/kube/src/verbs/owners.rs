@@ -97,9 +97,14 @@ fn exists(view: &View, owner: &ObjectName, uid: &str) -> bool {
         let task = names::find_task(view, &owner.namespace, &owner.name);
         return task.is_some_and(|task| names::pod_uid(view, task) == uid);
     }
+    // The names of nodes and of Docker's services change when a namesake comes or goes.
+    if owner.resource == "nodes" {
+        return view.nodes().any(|node| meta::uid(node.id.as_str()) == uid);
+    }
     let scope = Scope { namespace: Some(&owner.namespace), name: Some(&owner.name) };
     let derived = registry::kind(&owner.resource).map(|kind| kind.derived(view, scope));
     derived.iter().flatten().any(|object| object["metadata"]["uid"] == uid)
+        || view.services().any(|service| meta::uid(service.id.as_str()) == uid)
 }
 
 /// The objects that have lost a watched owner.

@@ -40,6 +40,9 @@ fn adopt(write: &mut Write<'_>, set: &Value, room: usize) -> Vec<String> {
     let candidates = pods.iter().filter_map(|pod| ObjectName::parse(pod.name)).filter(is_replaceable);
     for name in candidates.take(room.min(MAX_ADOPTED)) {
         let Some(mut pod) = write.document("pods", &name.namespace, &name.name) else { continue };
+        if has_deadline(&pod) {
+            continue;
+        }
         pod["metadata"]["ownerReferences"] = json!([meta::owner_reference(set)]);
         adopted.push(name.name.clone());
         write.objects.insert(name, Some(pod));
@@ -56,7 +59,7 @@ fn keep(write: &mut Write<'_>, set: &Value, room: usize) -> Vec<String> {
         if meta::is_terminating(&pod) || !meta::owners(&pod).iter().any(|owner| owner["uid"] == uid) {
             continue;
         }
-        if !selector.matches(&pod["metadata"]["labels"].text_map()) {
+        if has_deadline(&pod) || !selector.matches(&pod["metadata"]["labels"].text_map()) {
             meta::remove_owner(&mut pod, uid);
             write.objects.insert(name, Some(pod));
         } else if kept.len() < room {
@@ -66,6 +69,11 @@ fn keep(write: &mut Write<'_>, set: &Value, room: usize) -> Vec<String> {
         }
     }
     kept
+}
+
+/// Such a pod ends for good, and would keep its place in the set.
+fn has_deadline(pod: &Value) -> bool {
+    pod["spec"]["activeDeadlineSeconds"].is_number()
 }
 
 pub(super) fn pods_of(set: &Service) -> impl Iterator<Item = ObjectName> {

@@ -8,6 +8,7 @@ use skep_model::Labels;
 use skep_model::automation::AutomationRecord;
 use skep_model::kubernetes::ObjectName;
 use skep_model::pod::JOB_NAME_LABELS;
+use skep_model::quota::Quota;
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::Service;
 use skep_model::storage::written_by;
@@ -21,6 +22,9 @@ use super::remains;
 use crate::json::Json;
 use crate::write::Write;
 use crate::{meta, names, selectors};
+
+/// Limit of the running pods that have left one workload.
+const MAX_RELEASED: usize = 100;
 
 /// Returns whether a pod with these labels is released. One that has to stay gets a warning.
 pub(super) fn judge(write: &mut Write<'_>, task: &Task, labels: &Labels) -> bool {
@@ -45,17 +49,28 @@ pub(super) fn judge(write: &mut Write<'_>, task: &Task, labels: &Labels) -> bool
 }
 
 fn obstacle(view: &View, task: &Task) -> Option<&'static str> {
+    let released = view.tasks_of_service(&task.service_id).filter(|other| other.is_live() && is_released(view, other));
     if task.has_fixed_pod_name() {
         Some("two pods would have one name")
     } else if task.slot.is_none() {
         Some("a DaemonSet has one pod on each node")
     } else if must_be_alone(task) {
         Some("two pods would write to the same data")
+    } else if task.identity().is_some_and(|pod| has_quota(view, &pod.namespace)) {
+        Some("the namespace's quota would not count it")
+    } else if released.count() >= MAX_RELEASED {
+        Some("too many pods have left the workload")
     } else if view.format() < Format::THIRD {
         Some("the swarm's state still has the format of an older release")
     } else {
         None
     }
+}
+
+fn has_quota(view: &View, namespace: &str) -> bool {
+    let stacks = [namespace, view.production_of(namespace)];
+    stacks.iter().any(|stack| view.get::<Quota>(stack).is_some())
+        || !view.documents("resourcequotas", Some(namespace)).is_empty()
 }
 
 fn must_be_alone(task: &Task) -> bool {
@@ -82,11 +97,12 @@ pub(super) fn take_over(write: &mut Write<'_>, service: &Service, object: &Value
         if rolls_out || selector.matches(&labels) {
             continue;
         }
-        if !was_stopped && task.is_live() && must_be_alone(task) {
+        if !was_stopped
+            && task.is_live()
+            && let Some(reason) = obstacle(view, task)
+        {
             let pod = task.pod_name().unwrap_or_default();
-            return Err(
-                write.forbidden(format!("its namesake's pod {pod} may write to the same data: delete that first"))
-            );
+            return Err(write.forbidden(format!("delete the orphaned pod {pod} first, because {reason}")));
         }
         let annotations = task.spec.setup().map(|setup| setup.annotations.clone()).unwrap_or_default();
         let unedited = PodEdit { labels, annotations, ..PodEdit::default() };

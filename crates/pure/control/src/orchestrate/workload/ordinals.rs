@@ -25,8 +25,8 @@ impl ServiceReconciler<'_> {
         if order.is_parallel {
             surplus.values().for_each(|pod| self.stop(&pod.task));
         } else if let Some(top) = surplus.values().next_back() {
-            // Of several members that report trouble, the highest may be the one with the data. Pods that crash or never
-            // start hold nothing up, so that a broken set can be scaled to zero.
+            // Of several members that report trouble, the highest may be the one with the data. Pods that crash or
+            // never start hold nothing up, so that a broken set can be scaled to zero.
             let is_in_doubt =
                 is_unready(top) && pods.values().chain(surplus.values()).filter(|pod| is_unready(pod)).count() > 1;
             if !is_shrinking && !is_in_doubt && (is_whole || !top.is_available) {

@@ -94,7 +94,7 @@ fn an_indexed_job_repeats_only_the_index_that_failed() {
     web.cluster.settle_with(&|task| if task.slot == Some(3) { TaskState::Failed } else { TaskState::Complete });
     assert_eq!(web.object()["status"]["completedIndexes"], "0-2,4");
     web.pass(10);
-    assert_eq!(web.names("pods").iter().filter(|pod| pod.starts_with("web-3-")).count(), 2);
+    assert_eq!(web.names("pods").iter().filter(|pod| !pod.starts_with("web-3-")).count(), 4);
     web.end_pods(TaskState::Complete);
     assert_eq!(web.object()["status"]["completedIndexes"], "0-4");
 }

@@ -201,3 +201,28 @@ fn a_new_replica_set_adopts_pods_and_replaces_those_that_leave() {
     web.change(json!({"replicas": 0}));
     assert_eq!(web.names("pods"), ["b"]);
 }
+
+#[test]
+fn a_released_pod_hands_no_privilege_to_the_next_workload() {
+    let mut web = Web::new("Deployment", json!({}));
+    let privileged =
+        manifest("Deployment", json!({})).replace(r#""image""#, r#""securityContext":{"privileged":true},"image""#);
+    web.cluster.apply(&privileged).unwrap();
+    web.pass(0);
+    web.set_labels(&web.names("pods")[0], &Value::Null);
+    web.delete("Background");
+    web.cluster.act_as("operator:default");
+    assert_eq!(web.cluster.apply(&privileged).unwrap_err().code(), 403);
+    web.cluster.apply(&manifest("Deployment", json!({}))).unwrap();
+    web.pass(0);
+    assert_eq!((web.names("pods").len(), web.of_pods(OWNER).len()), (2, 1));
+}
+
+#[test]
+fn no_pod_is_released_from_a_quota() {
+    let mut web = Web::new("Deployment", json!({}));
+    web.cluster.apply("{apiVersion: v1, kind: ResourceQuota, metadata: {name: few}, spec: {hard: {pods: 1}}}").unwrap();
+    web.set_labels(&web.names("pods")[0], &Value::Null);
+    assert!(web.cluster.warnings[0].contains("quota"));
+    assert_eq!(web.images(), "one");
+}
