@@ -59,7 +59,10 @@ impl Config {
     /// Returns the router that answers for an authentication server at a path of the request's own host. A router for
     /// the whole host is none: it gets the path when the server's route is missing, and may answer anything with 200.
     pub fn authenticator(&self, entry_point: &str, traffic: Traffic, subject: &Subject<'_>) -> Option<usize> {
-        let asks_in_turn = |middleware: &Arc<Middleware>| matches!(&**middleware, Middleware::ForwardAuth(auth) if auth.is_on_own_host());
+        let asks_in_turn = |middleware: &Arc<Middleware>| match &**middleware {
+            Middleware::ForwardAuth(auth) => auth.is_on_own_host(),
+            _ => false,
+        };
         let find = |entry_point: &str, traffic| {
             let position = self.route(self.entry_points.get(entry_point)?, traffic, subject)?;
             let router = &self.routers[position];

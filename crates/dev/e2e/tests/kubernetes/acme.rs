@@ -91,4 +91,7 @@ fn the_kinds_of_cert_manager_and_traefik_work_without_their_operators() {
     cluster.sh("kubectl delete secret client").ok();
     cluster.soon("kubectl exec client -- cat /tls/tls.crt >new.crt; cmp tls.crt new.crt || true", "differ");
     cluster.says("openssl verify -CAfile ca.crt new.crt", "OK");
+
+    cluster.sh(r#"kubectl patch clusterissuer pebble --type merge -p '{"spec": {"acme": {"caBundle": null}}}'"#).ok();
+    cluster.await_value("clusterissuer pebble", "{.status.conditions[0].reason}", "Failed");
 }

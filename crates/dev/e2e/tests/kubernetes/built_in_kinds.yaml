@@ -45,7 +45,11 @@ metadata: {name: client}
 spec:
   volumes: [{name: tls, secret: {secretName: client}}]
   containers:
-  - {name: main, image: busybox, imagePullPolicy: Never, args: [sleep, '999'], volumeMounts: [{name: tls, mountPath: /tls}]}
+  - name: main
+    image: busybox
+    imagePullPolicy: Never
+    args: [sleep, '999']
+    volumeMounts: [{name: tls, mountPath: /tls}]
 ---
 apiVersion: traefik.io/v1alpha1
 kind: TLSOption

@@ -67,6 +67,14 @@ pub async fn register(resolver: &Resolver) -> Result<String, Error> {
     Ok(serde_json::to_string(&credentials)?)
 }
 
+/// Fails unless the account's server answers, with a certificate that the resolver trusts.
+#[boxed]
+pub async fn reach(resolver: &Resolver, credentials: &str) -> Result<(), Error> {
+    let builder = Account::builder_with_http(Box::new(Http::new(&resolver.roots)?));
+    builder.from_credentials(serde_json::from_str(credentials)?).await?;
+    Ok(())
+}
+
 /// Whether the server has forgotten the account, so that a new one is needed.
 pub fn is_account_unknown(error: &Error) -> bool {
     let Error::Acme(error) = error else { return false };

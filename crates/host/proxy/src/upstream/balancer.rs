@@ -129,7 +129,7 @@ impl Balancer {
         best.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, healthy)).cloned()
     }
 
-    /// Returns the id of the backend for a key. All hosts choose alike, and only the keys of a backend that leaves move.
+    /// Returns the id of the backend for a key. All hosts choose alike, and a backend that leaves moves no other key.
     pub(crate) fn id_for(&self, key: &str) -> Option<u64> {
         let key = super::backend::sticky_id(key);
         let backends = self.backends.load();

@@ -115,7 +115,8 @@ pub(super) fn depend_on(event: &Event) -> bool {
     let Object::Resource(old, new) = &event.object else { return false };
     let is_input = |resource: &Arc<Resource>| match &resource.body {
         Body::RouteSet { .. } | Body::CertificateIssuer { .. } | Body::CertificateRequest { .. } => true,
-        Body::DataSet { .. } => resource.name.starts_with("secrets/"),
+        // Any key of a Secret may be a password file or a token, but not a release of Helm.
+        Body::DataSet { .. } => resource.name.starts_with("secrets/") && !resource.name.contains("/sh.helm.release."),
         Body::ClusterService { spec, .. } => spec.external_name.is_some(),
         _ => false,
     };

@@ -223,7 +223,8 @@ impl Orders {
             match &job.signatory {
                 Signatory::OwnKey => {}
                 Signatory::Authority(authority) => signing::check_authority(authority)?,
-                Signatory::Acme { account, .. } => drop(self.account(account, None).await?),
+                // Another issuer may have registered the same account.
+                Signatory::Acme { account, .. } => acme::reach(account, &self.account(account, None).await?).await?,
             }
             return Ok(None);
         };

@@ -36,7 +36,10 @@ fn a_route_is_closed_while_any_part_of_its_guard_is_missing() {
 
     cluster.act_as("operator:default");
     put(&mut cluster, "IngressRoute", "admin", ADMIN_ROUTE).unwrap();
-    assert_eq!(put(&mut cluster, "Middleware", "all", "chain: {}").unwrap_err().code(), 403);
+    assert_eq!(
+        put(&mut cluster, "Middleware", "all", "chain: {middlewares: [{name: strip}]}").unwrap_err().code(),
+        403
+    );
     assert_eq!(cluster.delete("ingressroutes", "default", "admin").unwrap_err().code(), 403);
     cluster.delete("middlewares", "default", "auth.v1").unwrap();
     assert_eq!(both(&cluster), ["none", "none"]);
