@@ -68,5 +68,7 @@ pub(super) fn prune(whole: &Part<'_>, last: &FieldSet, owned: Option<&FieldSet>)
         };
         kept.push((part.step, value));
     }
-    if kept.is_empty() { Value::Null } else { whole.rebuild(kept) }
+    // An applied `{}` stays, because it can switch something on, as `tls: {}` does.
+    let is_applied_empty = whole.value.is_object() && owned.is_some_and(|owned| owned.is_member);
+    if kept.is_empty() && !is_applied_empty { Value::Null } else { whole.rebuild(kept) }
 }

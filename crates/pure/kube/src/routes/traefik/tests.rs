@@ -95,3 +95,13 @@ fn what_the_proxy_would_not_carry_out_is_refused() {
     put(&mut cluster, "Middleware", "a-b", "compress: {}").unwrap();
     assert_eq!(put(&mut cluster, "Middleware", "a.b", "compress: {}").unwrap_err().code(), 422);
 }
+
+#[test]
+fn a_route_keeps_tls_when_an_apply_drops_its_last_option() {
+    let mut cluster = Cluster::new();
+    for tls in ["{secretName: a}", "{}"] {
+        let spec = format!("tls: {tls}, routes: [{{match: 'Host(`a.test`)', services: [{{name: web}}]}}]");
+        put(&mut cluster, "IngressRoute", "a", &spec).unwrap();
+        assert_eq!(reach(&cluster, "a.test/"), "none", "{tls}");
+    }
+}
