@@ -64,6 +64,8 @@ impl Subject {
         event["firstTimestamp"] = meta::time(at).into();
         event["lastTimestamp"] = meta::time(at).into();
         event["count"] = 1.into();
+        // Generated clients of events.k8s.io demand it, with microseconds.
+        event["eventTime"] = meta::time(at).replace('Z', ".000000Z").into();
         event
     }
 }

@@ -168,6 +168,8 @@ impl Kind for ControllerRevisions {
             object["metadata"]["labels"][REVISION_HASH] = kept.hash.as_str().into();
             // `kubectl rollout undo` sends the data as a strategic patch.
             template["$patch"] = "replace".into();
+            // kubectl compares these bytes with its own, whose keys are sorted.
+            template.sort_all_objects();
             object["data"] = json!({"spec": {"template": template}});
             object["revision"] = kept.revision.into();
             Some(object)
