@@ -231,9 +231,9 @@ impl Net {
         blocking(move || net.prepare_proxy_sockets(&wanted)).await;
         let pod_network = plan.overlays.iter().find(|(_, overlay)| overlay.zone.cluster.is_some());
         let pod_subnet = pod_network.and_then(|(_, overlay)| overlay.subnet);
-        let closed = self.host.follow_pod_link(pod_subnet).await;
+        let closed = self.host.follow_pod_link(pod_subnet, &plan.members).await;
         let mut report = self.host.dataplane.apply(plan).await;
-        let opened = self.host.follow_pod_link(pod_subnet).await;
+        let opened = self.host.follow_pod_link(pod_subnet, &plan.members).await;
         report.failures.extend(self.cede_ports(plan));
         let overlays: BTreeMap<NetworkId, OverlayInfo> = users_overlays(plan)
             .map(|(id, overlay)| {

@@ -76,29 +76,16 @@ pub(crate) struct PodGateway {
     applied: Option<Table>,
     /// The host's own address, once the link is known to have it.
     pub(crate) address: Option<Ipv4Addr>,
-    /// The host uses the pods' subnet elsewhere, and so gets no link.
-    is_barred: bool,
 }
 
 impl PodGateway {
-    pub(crate) fn open(host: &Namespace, tag: &str, subnet: Ipv4Net) -> io::Result<Self> {
-        let is_barred = host.links().find(&link_name(tag))?.is_none() && is_in_use(host, subnet)?;
-        if is_barred {
-            tracing::warn!(
-                %subnet,
-                "this host has another address or route in the pods' subnet, so its pods get a second address, and \
-                 those on its own network reach no Service: remove that, and restart the daemon"
-            );
-        }
+    pub(crate) fn open(host: &Namespace, tag: &str) -> io::Result<Self> {
         let nft = NftSocket::open(host.fd()).map_err(io::Error::other)?;
-        Ok(Self { host: host.clone(), tag: tag.to_owned(), nft, applied: None, address: None, is_barred })
+        Ok(Self { host: host.clone(), tag: tag.to_owned(), nft, applied: None, address: None })
     }
 
     /// Returns the number of changes.
     pub(crate) fn update(&mut self, overlay: &Overlay, plan: &OverlayPlan, own: Ipv4Addr) -> io::Result<usize> {
-        if self.is_barred {
-            return Ok(0);
-        }
         let mut changes = self.write_rules(plan, own).map_err(io::Error::other)?;
         if self.address != Some(own) {
             changes += self.connect(overlay, own)?;
@@ -151,12 +138,6 @@ impl PodGateway {
         }
         Ok(())
     }
-}
-
-/// A wider route does not count: clouds route all of 10.0.0.0/8.
-fn is_in_use(host: &Namespace, subnet: Ipv4Net) -> io::Result<bool> {
-    let has_route = host.links().routes()?.iter().any(|route| subnet.contains(&route.destination));
-    Ok(has_route || host.links().addresses()?.iter().any(|(_, own)| subnet.contains(&own.addr())))
 }
 
 fn guard(name: String, link: &str, plan: &OverlayPlan, own: Ipv4Addr) -> Table {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::atomic::Ordering;
 
 use skep_model::NetworkId;
 
@@ -27,7 +28,8 @@ impl State {
         let Some((overlay, own)) = self.overlays.get(id).zip(wanted.pods.host_address) else { return Ok(changes) };
         let (_, gateway) = match &mut self.gateway {
             Some(known) => known,
-            none => none.insert((id.clone(), PodGateway::open(host, tag, overlay.subnet())?)),
+            None if !self.may_be_gateway.load(Ordering::Relaxed) => return Ok(changes),
+            none => none.insert((id.clone(), PodGateway::open(host, tag)?)),
         };
         changes += gateway.update(overlay, wanted, own)?;
         let client = if wanted.pods.has_host_pods { gateway.address } else { None };

@@ -34,6 +34,7 @@ use std::error::Error;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -127,6 +128,8 @@ pub struct Dataplane {
     pub(crate) local_address: LocalAddress,
     /// The host's only relay, which also serves the ports of containers.
     pub(crate) relay: Relay,
+    /// Set once the host's rules are ready for a link to the pods' network.
+    pub(crate) may_be_gateway: Arc<AtomicBool>,
     pub(crate) hosts_network: watch::Receiver<Option<Arc<OwnedFd>>>,
 }
 
@@ -137,6 +140,7 @@ impl Dataplane {
         // A locked manager applies no plan, but must still find out whether other hosts answer.
         let left = Namespace::open(&overlay_path(&config.exec_root, &hosts_network_id())).ok();
         let (publisher, hosts_network) = watch::channel(left.map(|namespace| namespace.fd().clone()));
+        let may_be_gateway = Arc::<AtomicBool>::default();
         let state = Arc::new_cyclic(|this| {
             Mutex::new(State {
                 this: this.clone(),
@@ -159,9 +163,10 @@ impl Dataplane {
                 large: LargeNetworks::default(),
                 mesh: None,
                 gateway: None,
+                may_be_gateway: may_be_gateway.clone(),
             })
         });
-        Self { state, local_address, relay, hosts_network }
+        Self { state, local_address, relay, may_be_gateway, hosts_network }
     }
 
     /// Brings the kernel in line with `plan`. Idempotent. The first call after a start adopts what an earlier daemon
@@ -280,6 +285,7 @@ struct State {
     large: LargeNetworks,
     mesh: Option<(NetworkId, Mesh)>,
     gateway: Option<(NetworkId, PodGateway)>,
+    may_be_gateway: Arc<AtomicBool>,
 }
 
 impl ApplyReport {

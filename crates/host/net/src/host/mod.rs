@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod pod_network;
+mod pod_obstacles;
 mod sandboxes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,8 @@ enum PodLink {
     /// The rules close the link before it exists.
     Planned,
     Present(Ipv4Net),
+    /// The link would harm this host, so its pods leave by `docker_gwbridge`.
+    Barred,
 }
 
 enum HostResolver {

@@ -3,6 +3,7 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
@@ -26,7 +27,7 @@ impl State {
     pub(super) fn bridges(&self, tag: &str) -> Vec<rules::Bridge> {
         let mut bridges = Vec::from_iter(self.networks.all().filter_map(Stored::rules));
         let subnet = match self.pod_link {
-            PodLink::Absent => return bridges,
+            PodLink::Absent | PodLink::Barred => return bridges,
             PodLink::Planned => None,
             PodLink::Present(subnet) => Some(subnet),
         };
@@ -41,30 +42,40 @@ impl State {
 
 impl Host {
     /// Fits the rules of bridges to the pods' link. Call it before and after a plan with this subnet is applied.
-    pub(crate) async fn follow_pod_link(self: &Arc<Self>, planned: Option<Ipv4Net>) -> Result<()> {
+    pub(crate) async fn follow_pod_link(self: &Arc<Self>, planned: Option<Ipv4Net>, peers: &[Ipv4Addr]) -> Result<()> {
         let known = self.state().pod_link;
-        if known == planned.map_or(PodLink::Absent, PodLink::Present) {
-            return Ok(());
+        if known != PodLink::Barred && known != planned.map_or(PodLink::Absent, PodLink::Present) {
+            let (host, peers) = (Arc::clone(self), peers.to_vec());
+            blocking(move || host.change_pod_link(known, planned, &peers)).await?;
         }
-        let host = Arc::clone(self);
-        blocking(move || {
-            let tag = &host.config.tag;
-            let link =
-                match pod_gateway::subnet(&host.namespace, tag).context(|| "find the pods' gateway".to_owned())? {
-                    Some(subnet) => PodLink::Present(subnet),
-                    None if planned.is_some() => PodLink::Planned,
-                    None => PodLink::Absent,
-                };
-            if link != known {
-                let mut state = host.state();
-                state.pod_link = link;
-                state.sync_firewall(tag).inspect_err(|_| state.pod_link = known)?;
-                drop(state);
-                host.join_firewalld();
-            }
-            Ok(())
-        })
-        .await
+        let has_rules = matches!(self.state().pod_link, PodLink::Planned | PodLink::Present(_));
+        self.dataplane.may_be_gateway.store(has_rules, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn change_pod_link(&self, known: PodLink, planned: Option<Ipv4Net>, peers: &[Ipv4Addr]) -> Result<()> {
+        let tag = &self.config.tag;
+        let failed = || "examine the host for the pods' gateway".to_owned();
+        let link = match (pod_gateway::subnet(&self.namespace, tag).context(failed)?, planned) {
+            (Some(subnet), _) => PodLink::Present(subnet),
+            (None, None) => PodLink::Absent,
+            (None, Some(subnet)) => match self.obstacle_to_pod_link(subnet, peers).context(failed)? {
+                None => PodLink::Planned,
+                Some(reason) => {
+                    tracing::warn!(
+                        reason,
+                        "pods get a second address, and those on the host's network reach no Service"
+                    );
+                    PodLink::Barred
+                }
+            },
+        };
+        let mut state = self.state();
+        state.pod_link = link;
+        state.sync_firewall(tag).inspect_err(|_| state.pod_link = known)?;
+        drop(state);
+        self.join_firewalld();
+        Ok(())
     }
 
     /// Starts or ends the host's resolver. `wanted` has the pods' network and the address of `kube-dns`.

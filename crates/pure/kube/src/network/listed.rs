@@ -7,6 +7,7 @@ use serde_json::Value;
 use skep_control::pod_network::pod_at;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::{FixedBackends, ServiceBackend};
+use skep_store::Format;
 
 use super::ports::{key_of, number};
 use crate::json::Json;
@@ -76,9 +77,13 @@ fn put(write: &mut Write<'_>, key: &str, field: &str, entries: &[Entry<'_>]) -> 
         let earlier = || before.iter().filter(|backend| backend.address == address);
         // The address of a pod that has ended stays tied to that pod, and so leads nowhere.
         let task = pod_at(view, &write.name.namespace, address).or_else(|| earlier().find_map(|old| old.task.clone()));
-        // Any other address could lead a route to another namespace, or to a host.
-        if task.is_none() && !earlier().any(|old| old.ports == ports) {
-            write.needs_admin(format!("the backend {address}, which is no pod of this namespace"));
+        // Any other address could lead a route to another namespace, or to a host. So could a pod's under a leader of
+        // an earlier release, which keeps it after the pod's end.
+        let is_own = task.is_some() && view.format() >= Format::THIRD;
+        if !is_own && !earlier().any(|old| old.ports == ports) {
+            let why =
+                if task.is_some() { "until all managers are upgraded" } else { "which is no pod of this namespace" };
+            write.needs_admin(format!("the backend {address}, {why}"));
         }
         let hostname = entry.hostname.text().to_lowercase();
         backends.push(ServiceBackend { address, task, node: None, hostname, is_ready: true, ports });

@@ -6,6 +6,7 @@ use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE};
 use skep_model::service::Protocol;
+use skep_store::Format;
 use skep_store::View;
 
 use super::exposure::{self, NO_HEALTH_PORT, ON_EVERY_HOST};
@@ -78,6 +79,9 @@ impl Kind for Services {
             includes_unready: spec["publishNotReadyAddresses"].is_true(),
             ..ClusterService::default()
         };
+        if write.view.format() < Format::THIRD && service.affinity_seconds.take().is_some() {
+            write.warn("the timeout of the affinity has no effect yet: upgrade all managers, and apply it again");
+        }
         exposure::compile(write, object, &mut service)?;
         check_new_ports(write, &key, &service)?;
         crate::routes::note_external_name(write, &key, &service);

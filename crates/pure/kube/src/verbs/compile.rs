@@ -18,8 +18,8 @@ const MAX_FOLLOW_UPS: usize = 2000;
 /// Limit of the stored objects of one kind in one namespace. Every manager holds them in memory.
 const MAX_OBJECTS: usize = 10_000;
 /// A manager of release 0.2 would store objects of these kinds, but neither carry them out nor delete them.
-const SINCE_THIRD_FORMAT: [&str; 5] =
-    [custom::DEFINITIONS, "limitranges", "podtemplates", "resourcequotas", "runtimeclasses"];
+const SINCE_THIRD_FORMAT: [&str; 6] =
+    ["endpointslices", custom::DEFINITIONS, "limitranges", "podtemplates", "resourcequotas", "runtimeclasses"];
 /// The metadata that a client cannot set.
 const SET_BY_SERVER: [&str; 5] =
     ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
