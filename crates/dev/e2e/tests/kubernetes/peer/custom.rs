@@ -63,16 +63,22 @@ pub(super) fn history(seed: u64) -> Vec<Write> {
     let random = &mut StdRng::seed_from_u64(seed);
     let name = format!("seed-{seed}");
     let write = |number| {
-        let is_first = number == 0;
-        let is_apply = is_first || random.random_bool(0.5);
-        let subresource = if !is_first && random.random_bool(0.3) { "/status" } else { "" };
-        let manager = random.random_range(0..2);
+        let (is_first, is_last) = (number < 2, number == WRITES_PER_OBJECT - 1);
+        let is_apply = is_first || (!is_last && random.random_bool(0.5));
+        let subresource = if number == 1 || (!is_first && random.random_bool(0.3)) { "/status" } else { "" };
+        let manager = if is_first { 2 } else { random.random_range(0..2) };
         let force = if is_apply && random.random_bool(0.5) { "&force=true" } else { "" };
         let mut body = json!({"apiVersion": "example.com/v1", "kind": "Box", "metadata": {"name": name}});
         for half in ["spec", "status"] {
             body[half] = fields(random, !is_apply);
-            if !is_apply {
+            // Kubernetes forgets the owners after a patch with an unknown field, which skep does not copy.
+            if is_last {
                 body[half]["unknown"] = true.into();
+            }
+            // It also makes a null of a list or map that loses its last entry. So a third client keeps one in each.
+            if is_first {
+                body[half] =
+                    json!({"tags": ["z"], "parts": [{"name": "z"}], "notes": {"z": "0"}, "extra": {"a": {"z": 0}}});
             }
         }
         Write {
