@@ -49,6 +49,13 @@ impl Kind for Services {
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         let key = key_of(object);
+        for name in object["metadata"]["annotations"]
+            .text_map()
+            .keys()
+            .filter(|name| name.starts_with("traefik.ingress.kubernetes.io/service."))
+        {
+            write.warn(format!("skep's proxy does not read {name}: set this on the service in an IngressRoute"));
+        }
 
         let (spec, old) = (&mut object["spec"], &old.unwrap_or(&Value::Null)["spec"]);
         if spec["ports"].items().len() > MAX_PORTS {
