@@ -7,8 +7,8 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, Method, Request, Response, header};
 use axum::response::IntoResponse;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, stream};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use skep_api::shape::Conversion;
@@ -26,6 +26,7 @@ use crate::quota::{Quota, Ticket};
 use crate::remote::OnNode;
 use crate::route::{Forward, Need, Route};
 use crate::state::ServerState;
+use crate::stream::lapse::cut_off;
 use crate::{gate, remote, router};
 
 /// The newest API version as header text.
@@ -237,19 +238,6 @@ fn without_body(response: Response<Body>) -> Response<Body> {
         parts.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
     }
     Response::from_parts(parts, Body::empty())
-}
-
-/// Ends a stream with an error when `lapse` completes.
-pub(crate) fn cut_off(body: Body, lapse: BoxFuture<'static, ()>) -> Body {
-    if body.size_hint().exact().is_some() {
-        return body;
-    }
-    Body::from_stream(stream::try_unfold((body.into_data_stream(), lapse), |(mut rest, mut lapse)| async move {
-        tokio::select! {
-            chunk = rest.next() => Ok(chunk.transpose()?.map(|chunk| (chunk, (rest, lapse)))),
-            () = &mut lapse => Err(axum::Error::new("the caller's access has ended")),
-        }
-    }))
 }
 
 async fn converted(response: Response<Body>, conversion: Option<Conversion>) -> Response<Body> {

@@ -9,6 +9,9 @@ use skep_model::dns::{Answer, Question, Zone};
 use skep_model::kernel::DisabledFeatures;
 use skep_os::companion::Launcher;
 
+/// Begins the name of the link between a host and its Kubernetes pods.
+pub(crate) const POD_LINK_PREFIX: &str = "pod-";
+
 /// Pure answer function of the resolver (`agent::dns::answer`). Takes the zones in the order of the container's
 /// networks.
 pub type AnswerFn = fn(&[&Zone], &Question) -> Answer;

@@ -18,6 +18,7 @@ use skep_model::ContainerId;
 use skep_model::kubernetes::services::pod_gateway;
 use skep_model::plan::OverlayPlan;
 
+pub(crate) use crate::config::POD_LINK_PREFIX as LINK_PREFIX;
 use crate::guard::addresses;
 use crate::ingress::leg;
 use crate::link::Namespace;
@@ -27,7 +28,6 @@ use crate::nft::{
 };
 use crate::overlay::{Endpoint, Overlay};
 
-pub(crate) const LINK_PREFIX: &str = "pod-";
 const LOCAL: &str = "local";
 
 pub(crate) fn link_name(tag: &str) -> String {

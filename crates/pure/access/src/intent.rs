@@ -207,7 +207,7 @@ pub struct ObjectWrite {
 }
 
 impl ObjectWrite {
-    /// Whether programs make such writes every few seconds for as long as they run, to keep a lock or to report a state.
+    /// Whether programs make such writes every few seconds all day, to keep a lock or to report a state.
     /// They have no line in the audit log, and do not count towards its rate limit.
     pub fn is_routine(&self) -> bool {
         let Action { verb, resource, subresource, .. } = &self.action;

@@ -9,6 +9,7 @@ mod removal;
 mod request;
 mod reviews;
 mod status;
+mod stored_form;
 mod sweep;
 mod update;
 

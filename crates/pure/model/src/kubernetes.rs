@@ -3,6 +3,7 @@
 //! Only the crate `kube` reads a document's JSON. The leader and the agents read what it was compiled to: services, and
 //! the typed resources of the modules below, which the document owns.
 
+mod address_range;
 pub mod calls;
 pub mod policies;
 pub mod rbac;

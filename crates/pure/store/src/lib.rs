@@ -36,6 +36,7 @@ pub mod event;
 pub mod format;
 pub mod messagepack;
 mod readers;
+mod recorder;
 mod refused;
 mod requests;
 
@@ -50,6 +51,7 @@ pub use event::{Action, Event, Object, ObjectKind};
 pub use format::{Format, Needs, Reader};
 pub use previews::PreviewName;
 pub use readers::Readers;
+pub use recorder::Recorder;
 pub use refused::Refused;
 pub use restart::{FailureRecord, RestartRecord, SlotKey};
 pub use view::{LookupError, TasksVersion, View};

@@ -6,8 +6,6 @@ use imbl::{OrdMap, OrdSet};
 use skep_model::kubernetes::Document;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 
-use crate::view::View;
-
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ResourceIndex {
     /// The resources that another resource owns, by that owner.
@@ -20,7 +18,7 @@ pub(crate) struct ResourceIndex {
 }
 
 /// The part of a resource that the indexes depend on, beside its key.
-fn indexed_part(resource: &Resource) -> (&Option<Owner>, Option<(bool, bool)>) {
+pub(crate) fn indexed_part(resource: &Resource) -> (&Option<Owner>, Option<(bool, bool)>) {
     let document = resource.of_kind::<Document>().map(|stored| stored.spec);
     (&resource.owner, document.map(|document| (document.is_terminating, document.owner_uids.is_empty())))
 }
@@ -30,7 +28,7 @@ fn collection_of(document: &str) -> &str {
 }
 
 impl ResourceIndex {
-    fn add(&mut self, resource: &Resource) {
+    pub(crate) fn add(&mut self, resource: &Resource) {
         if let Some(Owner::Resource(owner)) = &resource.owner {
             let owned = Arc::make_mut(self.by_owner.entry(owner.clone()).or_default());
             owned.push(resource.key());
@@ -46,7 +44,7 @@ impl ResourceIndex {
         }
     }
 
-    fn remove(&mut self, resource: &Resource) {
+    pub(crate) fn remove(&mut self, resource: &Resource) {
         if let Some(Owner::Resource(owner)) = &resource.owner
             && let Some(owned) = self.by_owner.get_mut(owner)
         {
@@ -63,20 +61,5 @@ impl ResourceIndex {
         }
         self.terminating_documents.remove(document.name);
         self.owned_documents.remove(document.name);
-    }
-}
-
-impl View {
-    pub(crate) fn put_resource(&mut self, resource: &Arc<Resource>) {
-        match self.resources.insert(resource.key(), resource.clone()) {
-            Some(old) if indexed_part(&old) == indexed_part(resource) => return,
-            Some(old) => self.resource_index.remove(&old),
-            None => {}
-        }
-        self.resource_index.add(resource);
-    }
-
-    pub(crate) fn take_resource(&mut self, key: &ResourceKey) -> Option<Arc<Resource>> {
-        self.resources.remove(key).inspect(|old| self.resource_index.remove(old))
     }
 }

@@ -7,11 +7,13 @@ use imbl::OrdMap;
 use skep_model::cluster::Cluster;
 use skep_model::network::Network;
 use skep_model::node::{Node, NodeState};
+use skep_model::resource::{Resource, ResourceKey};
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::address::AddressOwner;
+use crate::resource_index::indexed_part;
 use crate::view::{Tasks, View, folded};
 
 /// Whether the task still has its addresses. They are free once it has ended, because no later report revives it.
@@ -208,5 +210,18 @@ impl View {
     pub(crate) fn put_cluster(&mut self, cluster: Arc<Cluster>) {
         self.cluster = Some(cluster);
         self.index_cluster();
+    }
+
+    pub(crate) fn put_resource(&mut self, resource: &Arc<Resource>) {
+        match self.resources.insert(resource.key(), resource.clone()) {
+            Some(old) if indexed_part(&old) == indexed_part(resource) => return,
+            Some(old) => self.resource_index.remove(&old),
+            None => {}
+        }
+        self.resource_index.add(resource);
+    }
+
+    pub(crate) fn take_resource(&mut self, key: &ResourceKey) -> Option<Arc<Resource>> {
+        self.resources.remove(key).inspect(|old| self.resource_index.remove(old))
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
-use skep_store::{Event, View};
+use skep_store::{Event, Recorder, View};
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 
@@ -21,12 +21,6 @@ pub enum Notice {
     /// Events up to `index` were missed, because the reader was slow or a snapshot replaced the store. Read the view
     /// again.
     Resync { index: u64 },
-}
-
-/// A reader that must get every view. It is called before any other reader can see the view, so it must not block.
-pub trait Recorder: Send + Sync {
-    /// `events` lead from the previous view to this one. They are `None` at the start and after a snapshot.
-    fn record(&self, view: &View, events: Option<Arc<[Event]>>);
 }
 
 /// The latest applied state and the stream of changes. Readers and the writer never wait for each other.

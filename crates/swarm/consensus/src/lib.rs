@@ -46,7 +46,7 @@ pub use beats::Beats;
 pub use config::{Config, Timing};
 pub use disk::{Disk, DiskFile, HostDisk, Open};
 pub use error::{Error, ProposeError};
-pub use feed::{EventStream, Notice, Recorder};
+pub use feed::{EventStream, Notice};
 pub use handle::{Applied, Consensus};
 pub use member::{Leadership, Member, MemberRole, Peer};
 pub use network::{MAX_MESSAGE_BYTES, Transport, TransportError};

@@ -71,4 +71,3 @@ pub use sandboxes::NetSandboxes;
 pub use skep_cluster::NodeError;
 pub use skep_cluster::ca::RootRequest;
 pub use skep_cluster::message::{LogRequest, RemoteManager, TaskLog};
-pub use skep_consensus::Recorder;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use skep_kube::changes::{ChangeLog, expired};
 use skep_kubeapi::Status;
-use skep_node::{Node, Recorder};
+use skep_node::Node;
 use skep_os::clock::monotonic;
 
-use skep_store::{Event, View};
+use skep_store::{Event, Recorder, View};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

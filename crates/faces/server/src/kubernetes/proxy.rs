@@ -30,10 +30,10 @@ use super::client::Client;
 use super::face::Face;
 use super::on_host::TUNNEL;
 use super::{host_line, kubelet};
-use crate::app::cut_off;
 use crate::extract::header;
 use crate::remote::{self, NodeApi};
 use crate::state::ServerState;
+use crate::stream::lapse::cut_off;
 use crate::stream::upgrade::listed;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

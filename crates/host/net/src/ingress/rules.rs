@@ -29,11 +29,11 @@ use super::{Ports, alias, limits};
 use crate::balance::affinity::{self, Sticky};
 use crate::balance::rings::{Destination, Rings, elements};
 use crate::balance::{REJECTED, rejected};
+use crate::config::POD_LINK_PREFIX;
 use crate::nft::expr::{Choice, Compare, Expr, FibOf, MetaKey};
 use crate::nft::{
     Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Reg, Rule, Set, Table, Verdict,
 };
-use crate::pod_gateway;
 
 const PORTS: &str = "ports";
 /// Endpoints of the ingress network that get connections.
@@ -238,7 +238,7 @@ fn source_rules(leg: &str, address: Ipv4Addr, mode: SourceMode) -> Vec<Rule> {
             // A container of this host has its bridge address, which may be the task's own address on the task's host.
             rules.push(from_interfaces(translated(), "docker").masquerade());
             // A pod may be the backend itself.
-            rules.push(from_interfaces(translated(), pod_gateway::LINK_PREFIX).masquerade());
+            rules.push(from_interfaces(translated(), POD_LINK_PREFIX).masquerade());
             // A client in the host's network that has the address of a task or of this leg could not be answered.
             rules.push(translated().source_in::<Ipv4Addr>(ENDPOINTS).masquerade());
             rules.push(translated().source(address).masquerade());

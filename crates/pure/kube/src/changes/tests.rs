@@ -153,8 +153,14 @@ fn a_write_costs_its_own_kind_one_object_and_others_none() {
     let index = cluster.view().index();
     put_map(&mut cluster, "map", 1, "");
     let step = cluster.log.steps_after(index, 1).unwrap().remove(0);
+    let views = [step.before.clone(), step.after.clone()];
     assert_eq!(
-        ["configmaps", "pods", "ingresses"].map(|plural| step.cost(catalog::by_plural(plural).unwrap())),
+        ["configmaps", "pods", "ingresses"].map(|plural| Reach::of(
+            catalog::by_plural(plural).unwrap(),
+            &views,
+            &step.events
+        )
+        .cost()),
         [1, 0, 0]
     );
 }

@@ -25,7 +25,8 @@ pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     pod["containers"].items().iter().chain(pod["initContainers"].items())
 }
 
-/// The thousandths of a resource in the `requests` or `limits` of a container or claim. A request is by default the limit.
+/// The thousandths of a resource in the `requests` or `limits` of a container or claim.
+/// A request is by default the limit.
 pub(super) fn amount(holder: &Value, list: &str, name: &str) -> Option<i64> {
     quantity::millis(holder["resources"][list].get(name).unwrap_or(&holder["resources"]["limits"][name]))
 }

@@ -5,8 +5,10 @@ use skep_kubeapi::{Resource, Status, catalog, defaults, validate};
 use skep_model::kubernetes::ObjectName;
 use skep_store::{Format, View};
 
+use super::dependents::Cascade;
 use super::owners;
-use super::removal::{self, Cascade};
+use super::removal;
+use super::stored_form::{keep, remove_computed};
 use crate::fields::{COMMON, Table};
 use crate::json::Json;
 use crate::kind::Kind;
@@ -27,12 +29,6 @@ const SET_BY_SERVER: [&str; 5] =
 pub(super) fn resource_of(view: &View, plural: &str) -> Result<&'static Resource, Status> {
     custom::by_plural(view, plural)
         .ok_or_else(|| Status::new(404, "NotFound", format!("the kind {plural} does not exist")))
-}
-
-pub(super) fn remove_computed(object: &mut Value) {
-    object.remove_member("status");
-    object["metadata"].remove_member("resourceVersion");
-    object["metadata"].remove_member("selfLink");
 }
 
 /// Validates, compiles and stores the write's present object. Returns it as it is stored, but not packed.
@@ -97,17 +93,6 @@ fn set_metadata(write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) 
             metadata["generation"] = 1.into();
         }
     }
-}
-
-pub(super) fn keep(write: &mut Write<'_>, kind: &dyn Kind, mut object: Value) {
-    kind.pack(&mut object);
-    let status = write.status.take().or_else(|| {
-        write.document(&write.name.resource, &write.name.namespace, &write.name.name)?.remove_member("status")
-    });
-    if let Some(status) = status.filter(|status| !status.is_null()) {
-        object["status"] = status;
-    }
-    write.objects.insert(write.name.clone(), Some(object));
 }
 
 /// Makes a stored object the write's present one, and returns it unpacked.

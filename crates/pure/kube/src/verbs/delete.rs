@@ -5,7 +5,8 @@ use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::{Resource, Status};
 use skep_store::Format;
 
-use super::removal::{self, Cascade};
+use super::dependents::Cascade;
+use super::removal;
 use super::request::{Outcome, Request};
 use super::{compile, dependents, update};
 use crate::json::Json;

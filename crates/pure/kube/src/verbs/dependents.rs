@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::Stored;
+use skep_model::workload::WatchedOwners;
 use skep_store::{Format, View};
 
-use super::owners;
-use super::removal::Cascade;
 use crate::json::Json;
 use crate::meta;
 use crate::write::{FollowUp, Write};
@@ -37,7 +36,7 @@ pub(super) fn detach(write: &mut Write<'_>, owner: &Value, cascade: Cascade) -> 
     for (name, document) in of(write.view, owner) {
         let is_going = cascade != Cascade::Orphan && document.is_terminating && document.owner_uids.len() == 1;
         // A pod runs on for its grace period, and keeps what it owns for that long.
-        let goes_later = cascade == Cascade::Background && owners::is_watched(write.view, &name, uid);
+        let goes_later = cascade == Cascade::Background && is_watched(write.view, &name, uid);
         if is_going || goes_later {
             continue;
         }
@@ -94,4 +93,19 @@ fn ancestors<'a>(view: &'a View, uid: &str) -> BTreeSet<&'a str> {
         }
     }
     found
+}
+
+pub(super) fn is_watched(view: &View, dependent: &ObjectName, uid: &str) -> bool {
+    view.get::<WatchedOwners>(&dependent.to_string()).is_some_and(|watched| watched.spec.by_uid.contains_key(uid))
+}
+
+/// What a deletion does to the object's dependents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cascade {
+    /// They go after it.
+    Background,
+    /// They go before it.
+    Foreground,
+    /// They stay.
+    Orphan,
 }

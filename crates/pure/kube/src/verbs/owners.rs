@@ -9,7 +9,7 @@ use skep_model::workload::WatchedOwners;
 use skep_store::{Format, View};
 
 use super::dependents;
-use super::removal::Cascade;
+use super::dependents::Cascade;
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::write::Write;
@@ -34,7 +34,7 @@ pub(super) fn watch(write: &mut Write<'_>, object: &Value, old: Option<&Value>) 
         let Some(owner) = named(view, reference, &write.name.namespace) else { continue };
         let is_new = !old.into_iter().flat_map(meta::owners).any(|earlier| earlier["uid"] == uid);
         let is_written_now = write.objects.get(&owner).is_some_and(Option::is_some);
-        let must_watch = if is_watched(view, &write.name, uid) {
+        let must_watch = if dependents::is_watched(view, &write.name, uid) {
             true
         } else if is_written_now || exists(view, &owner, uid) {
             !is_written_now && can_vanish(view, &owner)
@@ -66,10 +66,6 @@ fn store(write: &mut Write<'_>, by_uid: BTreeMap<String, ObjectName>) {
     } else if let Some(removal) = write.view.delete::<WatchedOwners>(&key) {
         write.change(removal);
     }
-}
-
-pub(super) fn is_watched(view: &View, dependent: &ObjectName, uid: &str) -> bool {
-    view.get::<WatchedOwners>(&dependent.to_string()).is_some_and(|watched| watched.spec.by_uid.contains_key(uid))
 }
 
 /// Returns `None` if the owner cannot be looked up. As in Kubernetes, it then counts as present.

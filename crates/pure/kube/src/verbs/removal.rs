@@ -4,7 +4,8 @@
 use serde_json::Value;
 use skep_kubeapi::Status;
 
-use super::{compile, dependents};
+use super::dependents::Cascade;
+use super::{dependents, stored_form};
 use crate::json::Json;
 use crate::kind::Kind;
 use crate::write::Write;
@@ -16,17 +17,6 @@ const ORPHAN: &str = "orphan";
 const OWN_FINALIZERS: [&str; 3] =
     ["kubernetes.io/pvc-protection", "kubernetes.io/pv-protection", "service.kubernetes.io/load-balancer-cleanup"];
 
-/// What a deletion does to the object's dependents.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cascade {
-    /// They go after it.
-    Background,
-    /// They go before it.
-    Foreground,
-    /// They stay.
-    Orphan,
-}
-
 /// Removes the write's present object, or marks it as terminating. Without a `cascade`, its finalizers decide.
 pub(super) fn delete(
     write: &mut Write<'_>,
@@ -34,7 +24,7 @@ pub(super) fn delete(
     mut object: Value,
     cascade: Option<Cascade>,
 ) -> Result<(), Status> {
-    compile::remove_computed(&mut object);
+    stored_form::remove_computed(&mut object);
     let before = object.clone();
     if let Some(cascade) = cascade {
         set_finalizer(&mut object, FOREGROUND, cascade == Cascade::Foreground);
@@ -66,7 +56,7 @@ pub(super) fn delete(
         kind.terminate(write, &object)?;
     }
     if object != before {
-        compile::keep(write, kind, object);
+        stored_form::keep(write, kind, object);
     }
     Ok(())
 }

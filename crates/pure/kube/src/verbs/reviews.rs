@@ -1,4 +1,4 @@
-//! Requests that are sent like a creation and store nothing: the reviews of tokens and access, and `kubectl create token`.
+//! Requests that are sent like a creation and store nothing: reviews, and `kubectl create token`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

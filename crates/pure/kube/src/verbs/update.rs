@@ -11,6 +11,7 @@ use skep_kubeapi::{Resource, Status, catalog, convert, decode, defaults, validat
 use skep_model::kubernetes::ObjectName;
 
 use super::request::{Outcome, Request, Verb};
+use super::stored_form;
 use super::{body, compile, status};
 use crate::json::Json;
 use crate::kind::Kind;
@@ -232,7 +233,7 @@ fn edit_derived(write: &mut Write<'_>, kind: &dyn Kind, mut wanted: Value, mut l
     for object in [&mut wanted, &mut live] {
         decode::conform(resource, object)?;
         defaults::apply(resource, object);
-        compile::remove_computed(object);
+        stored_form::remove_computed(object);
         object["metadata"].remove_member("managedFields");
     }
     // What Docker allows may be invalid in Kubernetes. Only the faults that the client adds count.

@@ -7,7 +7,6 @@ use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::storage::written_by;
 use skep_store::{Format, View};
 
-use super::autoscalers;
 use crate::json::Json;
 use crate::write::Write;
 use crate::{meta, names, selectors};
@@ -15,10 +14,10 @@ use crate::{meta, names, selectors};
 /// All adoptions are part of one batch.
 const MAX_ADOPTED: usize = 25;
 
-pub(super) fn apply(write: &mut Write<'_>, set: &Value, is_new: bool, compiled: &mut ServiceSpec) {
+pub(super) fn apply(write: &mut Write<'_>, set: &Value, is_new: bool, is_autoscaled: bool, compiled: &mut ServiceSpec) {
     let (Mode::Replicated { replicas }, Some(workload)) = (&mut compiled.mode, &mut compiled.workload) else { return };
     // An autoscaler measures and counts the pods of one service.
-    let room = if autoscalers::of_target(write, &write.name).is_some() { 0 } else { *replicas as usize };
+    let room = if is_autoscaled { 0 } else { *replicas as usize };
     workload.adopted_pods = if is_new { adopt(write, set, room) } else { keep(write, set, room) };
     *replicas -= workload.adopted_pods.len() as u64;
 }

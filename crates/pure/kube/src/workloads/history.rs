@@ -11,6 +11,7 @@ use skep_model::workload::{KeptTemplate, TemplateHistory};
 use skep_store::View;
 
 use super::cells::{column, number};
+pub(super) use super::release::TEMPLATE_HASH;
 use super::{release, remains, service};
 use crate::fields::Fields;
 use crate::fields::Use::Refused;
@@ -21,8 +22,7 @@ use crate::{meta, names};
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// The labels with the hash of a pod's template: in a Deployment, and in the other kinds.
-pub(super) const TEMPLATE_HASH: &str = "pod-template-hash";
+/// The label with the hash of a pod's template, outside Deployments.
 pub(super) const REVISION_HASH: &str = "controller-revision-hash";
 const DEFAULT_LIMIT: u64 = 10;
 /// Limit of one workload's earlier templates. They are written together.

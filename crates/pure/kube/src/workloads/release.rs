@@ -17,12 +17,13 @@ use skep_model::volume::mounts::REPLICAS_LABEL;
 use skep_model::workload::{PodEdit, Remains, WorkloadProgress};
 use skep_store::{Change, Format, View};
 
-use super::history::TEMPLATE_HASH;
 use super::remains;
 use crate::json::Json;
 use crate::write::Write;
 use crate::{meta, names, selectors};
 
+/// The label with the hash of the template of a Deployment's pod.
+pub(super) const TEMPLATE_HASH: &str = "pod-template-hash";
 /// Limit of the running pods that have left one workload.
 const MAX_RELEASED: usize = 100;
 

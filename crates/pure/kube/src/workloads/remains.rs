@@ -12,7 +12,6 @@ use skep_model::service::{Mode, Service};
 use skep_model::workload::{Remains, TemplateHistory, WorkloadRules};
 use skep_store::View;
 
-use super::service;
 use crate::json::Json;
 use crate::write::Write;
 use crate::{documents, meta, names};
@@ -23,9 +22,7 @@ const WORKLOADS: [&str; 8] =
 /// Whether the write's present object is a terminating workload that has stopped or orphaned its pods. It must not be
 /// compiled again.
 pub(crate) fn has_let_go(write: &Write<'_>, object: &Value) -> bool {
-    meta::is_terminating(object)
-        && WORKLOADS.contains(&write.name.resource.as_str())
-        && service::controlled(write).is_none()
+    meta::is_terminating(object) && WORKLOADS.contains(&write.name.resource.as_str()) && controlled(write).is_none()
 }
 
 /// Whether pods of the write's present object have yet to end, after it has stopped them.
@@ -43,7 +40,7 @@ pub(crate) fn has_stopping_pods(write: &Write<'_>) -> bool {
 
 /// Lets the pods, claims and revisions of the write's present object outlive it.
 pub(crate) fn orphan(write: &mut Write<'_>, object: &mut Value) {
-    let Some(service) = service::controlled(write) else { return };
+    let Some(service) = controlled(write) else { return };
     let remains = match write.name.resource.as_str() {
         "pods" => return,
         "deployments" | "cronjobs" => Remains::Controllers,
@@ -142,4 +139,11 @@ pub(super) fn set_owner(object: &mut Value, owner: &Value) {
     if owner["metadata"]["uid"].is_string() {
         object["metadata"]["ownerReferences"] = json!([meta::owner_reference(owner)]);
     }
+}
+
+/// The service of the write's present object, unless that has removed or left it.
+pub(super) fn controlled<'a>(write: &Write<'a>) -> Option<&'a Service> {
+    let service = names::service_of(write.view, &write.name)?;
+    let workload = write.service(&service.spec.name)?.workload.as_ref()?;
+    workload.remains.is_none().then_some(&**service)
 }

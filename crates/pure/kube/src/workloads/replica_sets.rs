@@ -50,7 +50,8 @@ impl Kind for ReplicaSets {
             rules: WorkloadRules::Lasting(RolloutRules { min_ready, ..RolloutRules::default() }),
         };
         let mut compiled = service::compile(write, object, shape)?;
-        adoption::apply(write, object, old.is_none(), &mut compiled);
+        let is_autoscaled = autoscalers::of_target(write, &write.name).is_some();
+        adoption::apply(write, object, old.is_none(), is_autoscaled, &mut compiled);
         autoscalers::apply(write, &mut compiled);
         write.put_service(compiled);
         Ok(())

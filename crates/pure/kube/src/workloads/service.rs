@@ -92,7 +92,7 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -
 
 /// Stops the pods that the write's present object controls, if it has any.
 pub(crate) fn remove(write: &mut Write<'_>) {
-    if let Some(service) = controlled(write) {
+    if let Some(service) = remains::controlled(write) {
         stop_members(write, service);
     }
 }
@@ -104,13 +104,6 @@ pub(super) fn stop_members(write: &mut Write<'_>, service: &Service) {
     } else {
         write.remove_service(&service.spec.name);
     }
-}
-
-/// The service of the write's present object, unless that has removed or left it.
-pub(super) fn controlled<'a>(write: &Write<'a>) -> Option<&'a Service> {
-    let service = names::service_of(write.view, &write.name)?;
-    let workload = write.service(&service.spec.name)?.workload.as_ref()?;
-    workload.remains.is_none().then_some(&**service)
 }
 
 /// The service of a stored object.

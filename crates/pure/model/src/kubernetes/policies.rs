@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::address_range::AddressRange;
 use super::services::PortTarget;
 use crate::connectivity::Protocol;
 use crate::selector::Selector;
@@ -44,12 +45,6 @@ pub struct PolicyPort {
     pub last: Option<u16>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AddressRange {
-    pub first: Ipv4Addr,
-    pub last: Ipv4Addr,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortSpan {
     pub protocol: Protocol,
@@ -72,20 +67,4 @@ pub struct AllowedPeers {
     pub ranges: Vec<AddressRange>,
     /// Empty for all traffic.
     pub ports: Vec<PortSpan>,
-}
-
-impl AddressRange {
-    pub const ALL: Self = Self { first: Ipv4Addr::UNSPECIFIED, last: Ipv4Addr::BROADCAST };
-
-    pub fn contains(self, address: Ipv4Addr) -> bool {
-        (self.first..=self.last).contains(&address)
-    }
-
-    /// The parts that lie before and after `hole`.
-    pub fn without(self, hole: Self) -> impl Iterator<Item = Self> {
-        let before = hole.first.to_bits().checked_sub(1).map(|last| Self { last: self.last.min(last.into()), ..self });
-        let after =
-            hole.last.to_bits().checked_add(1).map(|first| Self { first: self.first.max(first.into()), ..self });
-        before.into_iter().chain(after).filter(|part| part.first <= part.last)
-    }
 }

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use super::policies::AddressRange;
+use super::address_range::AddressRange;
 use crate::connectivity::Protocol;
 use crate::network::NetworkSpec;
 use crate::pod_identity::NamedPort;

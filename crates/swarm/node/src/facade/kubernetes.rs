@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_cluster::ca::Signer;
 use skep_cluster::{NodeError, Result};
-use skep_consensus::Recorder;
+use skep_store::Recorder;
 
 use super::Node;
 use crate::address;
