@@ -160,6 +160,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Phase::Restoring", Needs::of_managers(Format::THIRD)),
         ("PodEdit.deadline", Needs::of_all(Format::THIRD)),
         ("PodEdit.is_released", Needs::of_managers(Format::THIRD)),
+        ("PodInput.deadline", Needs::of_all(Format::THIRD)),
         ("PodSetup.deadline", Needs::of_all(Format::THIRD)),
         ("PodSetup.has_full_hostname", Needs::of_all(Format::THIRD)),
         ("PortConfig.host_ip", Needs::of_all(Format(2))),
