@@ -47,7 +47,7 @@ fn the_example_runs_and_each_client_may_do_what_its_role_says() {
 
     let csi = "spec: {containers: [{name: a, image: busybox}], volumes: [{name: a, csi: {driver: example.com}}]}";
     for (version, kind, rest, named) in [
-        ("apiextensions.k8s.io/v1", "CustomResourceDefinition", "", "customresourcedefinitions"),
+        ("storage.k8s.io/v1", "CSIDriver", "", "csidrivers"),
         ("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "", "validatingwebhookconfigurations"),
         ("v1", "Pod", csi, "spec.volumes[0].csi"),
     ] {

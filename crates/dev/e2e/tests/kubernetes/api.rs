@@ -91,25 +91,17 @@ fn metadata<'a>(event: &'a Value, key: &str) -> &'a str {
 fn a_watch_that_is_cut_inside_a_batch_resumes_on_another_manager() {
     let cluster = Cluster::new(2, 0);
     cluster.soon("kubectl --server https://$NODE2:6443 get namespaces", "default");
-    let mut attempt = 0;
-    // A busy manager may pass over an index, and must then answer 410.
-    skep_e2e::eventually(skep_e2e::LATER, "the other manager has the same index", || {
-        attempt += 1;
-        let list: Value = serde_json::from_str(&cluster.sh("kubectl get --raw /api/v1/pods").ok()).expect("a list");
-        let from = |version: &str| format!("labelSelector=app=web{attempt}&resourceVersion={version}");
-        let pending = WEB.replace("replicas: 0", "replicas: 3") + "      nodeSelector: {no-such: node}";
-        cluster.apply(&pending.replace("web", &format!("web{attempt}")));
-        let batch = events(&cluster, 1, &from(list["metadata"]["resourceVersion"].as_str().expect("a version")), 3);
-        assert!(batch.iter().all(|event| event["type"] == "ADDED"), "{batch:?}");
+    let list: Value = serde_json::from_str(&cluster.sh("kubectl get --raw /api/v1/pods").ok()).expect("a list");
+    let from = |version: &str| format!("labelSelector=app=web&resourceVersion={version}");
+    let pending = WEB.replace("replicas: 0", "replicas: 3") + "      nodeSelector: {no-such: node}";
+    cluster.apply(&pending);
+    let batch = events(&cluster, 1, &from(list["metadata"]["resourceVersion"].as_str().expect("a version")), 3);
+    assert!(batch.iter().all(|event| event["type"] == "ADDED"), "{batch:?}");
 
-        let cut = from(metadata(&batch[0], "resourceVersion"));
-        let is_known = events(&cluster, 2, &cut, 1)[0]["object"]["code"] != 410;
-        let names = |events: &[Value]| Vec::from_iter(events.iter().map(|event| metadata(event, "name").to_owned()));
-        assert!(!is_known || names(&events(&cluster, 2, &cut, 3)) == names(&batch));
-        is_known
-    });
+    let cut = from(metadata(&batch[0], "resourceVersion"));
+    assert_eq!(events(&cluster, 2, &cut, 2), batch[1..]);
     assert_eq!(events(&cluster, 2, "resourceVersion=3", 1)[0]["object"]["code"], 410);
-    let initial = events(&cluster, 2, "labelSelector=app=web1&sendInitialEvents=true&allowWatchBookmarks=true", 4);
+    let initial = events(&cluster, 2, "labelSelector=app=web&sendInitialEvents=true&allowWatchBookmarks=true", 4);
     assert_eq!(initial[3]["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
     cluster.says("kubectl get --raw '/api/v1/pods?watch=1&timeoutSeconds=1&allowWatchBookmarks=1'", "BOOKMARK");
 

@@ -45,9 +45,9 @@ fn fields(random: &mut StdRng, may_be_wrong: bool) -> Value {
         ("color", json!(["red", "blue", "green"])),
         ("code", json!(["1", "123", "1a"])),
         ("port", json!([80, "http", true])),
-        ("tags", json!([["a"], ["b"], ["a", "a"]])),
+        ("tags", json!([["a", "z"], ["z", "b"], ["a", "a"]])),
         ("steps", json!([["a"], ["b", "a"], ["a", "b", "c"]])),
-        ("parts", json!([[{"name": "a"}], [{"name": "b", "count": 2}], [{"count": 1}]])),
+        ("parts", json!([[{"name": "a"}, {"name": "z"}], [{"name": "z"}, {"name": "b", "count": 2}], [{"count": 1}]])),
         ("notes", json!([{"a": "1"}, {"b": "2"}, {"a": 1}])),
         ("extra", json!([{"a": {"b": 1}}, {"a": {"c": [2]}}, 1])),
     ];
@@ -70,8 +70,8 @@ pub(super) fn history(seed: u64) -> Vec<Write> {
         let force = if is_apply && random.random_bool(0.5) { "&force=true" } else { "" };
         let mut body = json!({"apiVersion": "example.com/v1", "kind": "Box", "metadata": {"name": name}});
         for half in ["spec", "status"] {
-            body[half] = fields(random, !is_apply);
-            // Kubernetes forgets the owners after a patch with an unknown field, which skep does not copy.
+            body[half] = fields(random, !is_apply && (half == "spec") == subresource.is_empty());
+            // Kubernetes forgets the owners after an unknown field, or a wrong value in the half that it ignores.
             if is_last {
                 body[half]["unknown"] = true.into();
             }
