@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use skep_e2e::{Following, LATER};
 
 use crate::kubernetes::cluster::Cluster;
@@ -203,4 +203,26 @@ fn a_pod_has_one_address_and_the_hosts_network_reaches_it() {
     await_answers(&cluster, "home", &address, "node1");
     let from_container = format!("timeout 1 wget -qO- http://{address} || echo closed");
     cluster.says(&format!("docker run --rm busybox sh -c '{from_container}'"), "closed");
+
+    check_published_host_pod(&cluster, &pod);
+}
+
+/// The pod `home` is on the second host's network, and listens on its load balancer's own port.
+fn check_published_host_pod(cluster: &Cluster, client: &str) {
+    let await_hosts = |answers: &str| {
+        for port in [8123, 30123] {
+            let request = format!("TO=$host get -m 1 http://home.test:{port} 2>/dev/null || echo closed");
+            cluster.soon(&format!("echo $(for host in $NODE1 $NODE2; do {request}; done)"), answers);
+        }
+    };
+    let change = |spec: Value| cluster.sh(&format!("kubectl patch service home -p '{}'", json!({"spec": spec}))).ok();
+    await_hosts("at-home at-home");
+    assert_eq!(cluster.get("pod home", "{.status.containerStatuses[0].restartCount}"), "0");
+    change(json!({"loadBalancerSourceRanges": ["192.0.2.0/24"]}));
+    await_hosts("closed closed");
+    await_answers(cluster, client, "home:8123", "at-home");
+    change(json!({"loadBalancerSourceRanges": [format!("{}/32", cluster.lab.machine_address())]}));
+    await_hosts("at-home at-home");
+    change(json!({"externalTrafficPolicy": "Local"}));
+    await_hosts("closed at-home");
 }

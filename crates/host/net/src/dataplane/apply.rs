@@ -158,7 +158,7 @@ impl State {
             }
         }
         let Some((_, mesh)) = &mut self.mesh else { return BTreeSet::new() };
-        let update = mesh.update(host, overlay, plan, self.config.source_mode);
+        let update = mesh.update(host, overlay, plan, self.plan.vtep, self.config.source_mode);
         report.add((update.changes, update.failures));
         report.misdirected |= update.misdirected;
         update.dropped

@@ -17,6 +17,7 @@
 //! there are.
 
 pub mod alias;
+mod host_pods;
 pub mod leg;
 mod limits;
 mod reserve;
@@ -32,13 +33,14 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{IngressPlan, MeshPort};
 use skep_model::service::Protocol;
 
-use crate::balance::Forget;
+use crate::balance::{Forget, UDP};
 use crate::conntrack::Conntrack;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 use crate::overlay::Overlay;
 use crate::relay::{Owner, Relay};
 
+use host_pods::HostPods;
 use rules::{MeshRules, SourceMode};
 
 /// The mesh in this host's kernel.
@@ -52,6 +54,7 @@ pub struct Mesh {
     nft: NftSocket,
     prefix: String,
     rules: MeshRules,
+    host_pods: Option<HostPods>,
     wanted: Table,
     applied: Option<Table>,
     reserved: reserve::ReservedPorts,
@@ -86,13 +89,21 @@ impl Mesh {
             nft,
             prefix,
             rules: MeshRules::default(),
+            host_pods: None,
             wanted,
             applied: None,
             reserved: reserve::ReservedPorts::new(relay),
         })
     }
 
-    pub fn update(&mut self, host: &Namespace, overlay: &Overlay, plan: &IngressPlan, mode: SourceMode) -> MeshUpdate {
+    pub fn update(
+        &mut self,
+        host: &Namespace,
+        overlay: &Overlay,
+        plan: &IngressPlan,
+        vtep: Option<Ipv4Addr>,
+        mode: SourceMode,
+    ) -> MeshUpdate {
         let mut update = MeshUpdate::default();
         let Some(address) = plan.address.map(|net| net.addr()) else { return update };
         if self.address != Some(address) {
@@ -116,6 +127,8 @@ impl Mesh {
         update.failures.extend(failures);
         self.rules.prepare(&mut self.wanted, &self.leg, address, mode);
         update.dropped = self.rules.update(&mut self.wanted, &plan.ports);
+        let host_pods = HostPods::of(plan, vtep.unwrap_or(alias::of(address)), address);
+        host_pods.write(&mut self.wanted, &self.leg);
         match self.commit() {
             Ok(changes) => update.changes += changes,
             Err(error) => {
@@ -123,6 +136,12 @@ impl Mesh {
                 update.failures.push(skep_model::error::sentence(&error));
             }
         }
+        if let Some(before) = self.host_pods.as_ref().filter(|before| before.loses_datagrams(&host_pods))
+            && let Err(error) = forget_datagrams(host, before.address)
+        {
+            update.failures.push(format!("failed to forget the UDP clients of a pod on this host's network: {error}"));
+        }
+        self.host_pods = Some(host_pods);
         if std::mem::take(&mut self.outdated) {
             let backends = plan.ports.values().flat_map(|port| &port.ring.backends);
             let backends = backends.map(|backend| backend.address).collect();
@@ -184,6 +203,11 @@ impl Mesh {
         remove_others(&mut self.nft, Family::Netdev, &leg::table_name(&self.tag), "")?;
         remove_others(&mut self.nft, Family::Ip, &self.prefix, "")
     }
+}
+
+/// Makes the host balance anew the next datagram of every client that `address` answers.
+fn forget_datagrams(host: &Namespace, address: Ipv4Addr) -> io::Result<usize> {
+    Conntrack::open(host.fd())?.forget(&[address].into(), |connection| connection.protocol == UDP)
 }
 
 /// Removes the mesh that an earlier daemon left in the host's namespace.

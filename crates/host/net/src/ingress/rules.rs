@@ -25,7 +25,7 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{Backend, MeshPort};
 use skep_model::service::Protocol;
 
-use super::{Ports, alias, limits};
+use super::{Ports, alias, host_pods, limits};
 use crate::balance::affinity::{self, Sticky};
 use crate::balance::rings::{Destination, Rings, elements};
 use crate::balance::{REJECTED, rejected};
@@ -107,6 +107,8 @@ impl MeshRules {
             return;
         }
         self.prepared = Some((mode, address));
+        host_pods::prepare(table);
+        let jump = |chain: &str| Verdict::Jump(chain.to_owned());
         table.sets.entry(ENDPOINTS.to_owned()).or_insert_with(|| Set::plain(DataType::IPV4));
         for protocol in PROTOCOLS {
             table.sets.entry(map_name(protocol)).or_insert_with(|| Set::map(DataType::PORT, DataType::VERDICT));
@@ -130,13 +132,16 @@ impl MeshRules {
         // A packet that was not sent to a task, and would reach a process of this host, has no backend.
         let hook = Hook::new(ChainType::Filter, HookPoint::Input, 0);
         table.chain("refuse", Chain::base(hook, elsewhere.iter().cloned().chain(refuse).collect()));
-        table.chain(REJECTED, rejected());
+        let mut refusal = rejected();
+        refusal.rules.insert(0, Rule::new().verdict(jump(host_pods::OWN_PORTS)));
+        table.chain(REJECTED, refusal);
         let of_protocol =
             |protocol: &Protocol| Rule::new().l4proto(protocol.number()).destination_port_vmap(&map_name(*protocol));
-        let mut ports = vec![limits::prepare(table), affinity::prepare(table)];
+        let mut ports =
+            vec![limits::prepare(table), Rule::new().verdict(jump(host_pods::DELIVER)), affinity::prepare(table)];
         ports.extend([PROTOCOLS, PROTOCOLS].as_flattened().iter().map(of_protocol));
         table.chain(PORTS, Chain::regular(ports));
-        let dispatch = Rule::new().local(FibOf::Destination).verdict(Verdict::Jump(PORTS.to_owned()));
+        let dispatch = Rule::new().local(FibOf::Destination).verdict(jump(PORTS));
         let from_outside = on_loopback.map(pass).into_iter().chain([dispatch.clone()]).collect();
         let from_host = elsewhere.into_iter().chain([dispatch]).collect();
         let nat = |point, priority| Hook::new(ChainType::Nat, point, priority);
@@ -145,7 +150,8 @@ impl MeshRules {
         table.chain("postrouting", Chain::base(nat(HookPoint::Postrouting, 100), source_rules(leg, address, mode)));
         // Tasks only answer through the leg. Without this rule, they could connect to the host's 127.0.0.1. A packet
         // of a connection that is no longer tracked is not translated back, and would leave with its alias as source.
-        let guard = vec![Rule::new().input(leg).state_new_or_invalid().verdict(Verdict::Drop)];
+        let unasked = Rule::new().input(leg).state_new_or_invalid();
+        let guard = vec![unasked.clone().verdict(jump(host_pods::PASSED_ON)), unasked.verdict(Verdict::Drop)];
         table.chain("guard", Chain::base(Hook::new(ChainType::Filter, HookPoint::Prerouting, -150), guard));
     }
 

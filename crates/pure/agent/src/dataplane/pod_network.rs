@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use ipnet::Ipv4Net;
 use skep_model::assignment::AssignmentSet;
+use skep_model::kubernetes::POD_NETWORK;
+use skep_model::kubernetes::policies::AddressRange;
 use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ResolvedService, ServiceBackend, pod_gateway};
 use skep_model::plan::{Backend, MeshPort, PodNetworkPlan, Ring, ServicePort};
 use skep_model::service::Protocol;
@@ -58,11 +61,17 @@ pub(super) fn mesh_ports(
     ingress: &NetworkId,
 ) -> BTreeMap<(Protocol, u16), MeshPort> {
     let mut ports = BTreeMap::new();
-    for service in set.cluster_services.values() {
+    for (key, service) in &set.cluster_services {
         let spec = &service.spec;
         let reach = |backend: &ServiceBackend| {
-            let is_near = !spec.is_local_outside || backend.node.as_ref() == Some(self_node);
-            address_on(set, ingress, backend.task.as_ref().filter(|_| is_near)?)
+            let host = host_pods::host_of(set, backend);
+            if spec.is_local_outside && host.or(backend.node.as_ref()) != Some(self_node) {
+                return None;
+            }
+            match host {
+                Some(host) => set.nodes.get(host)?.ingress_address,
+                None => address_on(set, ingress, backend.task.as_ref()?),
+            }
         };
         let mesh_port = |port: &ClusterPort| MeshPort {
             ring: ring_of(set, self_node, service, port, &reach),
@@ -70,14 +79,41 @@ pub(super) fn mesh_ports(
             clients: spec.source_ranges.clone(),
             ..MeshPort::default()
         };
-        ports.extend(spec.node_ports().map(|(published, port)| (published, mesh_port(port))));
+        let mut publish = |published @ (_, number): (Protocol, u16), port: &ClusterPort, addresses: &[Ipv4Addr]| {
+            let planned = if host_pods::targets(set, self_node, key, port).contains(&number) {
+                port_of_host_pod(set, self_node, service, number)
+            } else {
+                MeshPort { addresses: addresses.to_vec(), ..mesh_port(port) }
+            };
+            ports.insert(published, planned);
+        };
+        for (published, port) in spec.node_ports() {
+            publish(published, port, &[]);
+        }
         if service.obstacle.is_none() {
             for (published, port) in spec.balancer_ports() {
-                ports.insert(published, MeshPort { addresses: spec.external_addresses.clone(), ..mesh_port(port) });
+                publish(published, port, &spec.external_addresses);
             }
         }
     }
     ports
+}
+
+/// A published port on which a pod of this host listens itself. The pod has the socket, and gets all connections.
+fn port_of_host_pod(set: &AssignmentSet, self_node: &NodeId, service: &ResolvedService, port: u16) -> MeshPort {
+    let leg = set.nodes.get(self_node).and_then(|node| node.ingress_address);
+    // Probes and the clients of the cluster IP call the same port.
+    let clients = service.spec.source_ranges.clone().map(|ranges| [ranges, cluster_ranges(set)].concat());
+    let ring = Vec::from_iter(leg.map(|address| Backend { address, port })).into();
+    MeshPort { ring, clients, is_ceded: true, ..MeshPort::default() }
+}
+
+/// The addresses of the hosts and their pods.
+fn cluster_ranges(set: &AssignmentSet) -> Vec<AddressRange> {
+    let hosts = set.nodes.values().map(|node| node.vtep).chain([Ipv4Addr::LOCALHOST]);
+    let pod_network = set.networks.values().find(|network| network.spec.name == POD_NETWORK);
+    let subnets = hosts.map(Ipv4Net::from).chain(pod_network.and_then(|network| network.spec.subnet));
+    subnets.map(|subnet| AddressRange { first: subnet.network(), last: subnet.broadcast() }).collect()
 }
 
 /// `reach` returns the address at which a backend gets these connections, if it gets any.

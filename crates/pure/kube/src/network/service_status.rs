@@ -92,7 +92,8 @@ pub(super) fn derived(view: &View, scope: Scope<'_>) -> Vec<Value> {
 pub(crate) fn problems(view: &View) -> Vec<(ObjectName, &'static str, String)> {
     let is_outside_mesh = |backend: &&ServiceBackend| {
         let task = backend.task.as_ref().and_then(|id| view.task(id));
-        backend.is_ready && !task.zip(view.ingress_network()).is_some_and(|(task, ingress)| task.joins(&ingress.id))
+        let has_joined = task.zip(view.ingress_network()).is_some_and(|(task, ingress)| task.joins(&ingress.id));
+        backend.is_ready && !has_joined && view.nodes().all(|node| node.status.vtep() != Some(backend.address))
     };
     let mut found = Vec::new();
     for (key, service) in Services::of(view).0.iter().filter(|(_, service)| service.spec.is_published()) {
@@ -100,7 +101,7 @@ pub(crate) fn problems(view: &View) -> Vec<(ObjectName, &'static str, String)> {
         found.extend(service.obstacle.clone().map(|why| (name.clone(), "PortInUse", why)));
         if let Some(ServiceBackend { address, .. }) = service.backends.iter().find(is_outside_mesh) {
             let why = format!(
-                "published ports do not lead to {address}: it is outside the pods' network, or the network ingress is full"
+                "published ports do not lead to {address}: it is no host and no pod of this namespace, or the network ingress is full"
             );
             found.push((name, "NotInMesh", why));
         }

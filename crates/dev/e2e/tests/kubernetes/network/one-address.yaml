@@ -38,10 +38,24 @@ spec:
   sessionAffinityConfig: {clientIP: {timeoutSeconds: 2}}
 ---
 apiVersion: v1
-kind: Pod
+kind: Service
 metadata: {name: home}
+spec:
+  type: LoadBalancer
+  selector: {app: home}
+  ports: [{port: 8123, nodePort: 30123}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: home, labels: {app: home}}
 spec:
   nodeName: node2
   hostNetwork: true
   dnsPolicy: ClusterFirstWithHostNet
-  containers: [{name: main, image: busybox, imagePullPolicy: IfNotPresent, command: [sleep, "999"]}]
+  containers:
+    - name: main
+      image: busybox
+      imagePullPolicy: IfNotPresent
+      env: [{name: OWN, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]
+      command: [sh, -c, "mkdir /www; cd /www; echo at-home >index.html; exec httpd -f -p $OWN:8123"]
+      readinessProbe: {httpGet: {port: 8123}, periodSeconds: 1, timeoutSeconds: 5}

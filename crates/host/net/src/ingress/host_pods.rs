@@ -1,0 +1,125 @@
+//! Rules for backends on a host's own network. The plan names such a pod by the address of its host's leg.
+//!
+//! ```text
+//!   client -> other host:30080 --dnat, masquerade--> leg of the pod's host:8123 --dnat--> the pod's host:8123
+//!   client -> the pod's host:30080 --dnat--> the pod's host:8123
+//! ```
+//!
+//! A host that has such a pod gives it all its clients, with their own addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use skep_model::network::mac_of;
+use skep_model::plan::IngressPlan;
+use skep_model::service::Protocol;
+
+use super::alias;
+use crate::nft::{Chain, ChainType, Hook, HookPoint, Rule, Table, Verdict};
+
+const PREFIX: &str = "host-pods-";
+/// The chain that leads published ports to this host's pods.
+pub(super) const DELIVER: &str = "host-pods-deliver";
+/// The chain that accepts the connections that other hosts pass on.
+pub(super) const PASSED_ON: &str = "host-pods-passed-on";
+/// The chain that accepts connections to the published ports on which a pod itself listens.
+pub(super) const OWN_PORTS: &str = "host-pods-own-ports";
+
+type Port = (Protocol, u16);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct HostPods {
+    /// The address of this host, and so of its pods.
+    pub(super) address: Ipv4Addr,
+    leg_address: Ipv4Addr,
+    /// The ports of this host's pods, by the published port.
+    targets: BTreeMap<Port, BTreeSet<u16>>,
+    /// The legs of the other hosts that have pods.
+    other_legs: BTreeSet<Ipv4Addr>,
+}
+
+/// Adds the chains that the mesh's rules jump to.
+pub(super) fn prepare(table: &mut Table) {
+    for name in [DELIVER, PASSED_ON, OWN_PORTS] {
+        table.chain(name, Chain::default());
+    }
+}
+
+impl HostPods {
+    pub(super) fn of(plan: &IngressPlan, address: Ipv4Addr, leg_address: Ipv4Addr) -> Self {
+        let legs = BTreeSet::from_iter(plan.node_macs.values());
+        let mut pods = Self { address, leg_address, targets: BTreeMap::new(), other_legs: BTreeSet::new() };
+        for (published, port) in &plan.ports {
+            for backend in &port.ring.backends {
+                if backend.address == leg_address {
+                    pods.targets.entry(*published).or_default().insert(backend.port);
+                } else if legs.contains(&mac_of(backend.address)) {
+                    pods.other_legs.insert(backend.address);
+                }
+            }
+        }
+        pods
+    }
+
+    /// Returns whether a UDP port that leads to a pod of this host leads elsewhere in `next`.
+    pub(super) fn loses_datagrams(&self, next: &Self) -> bool {
+        let mut by_udp = self.targets.iter().filter(|((protocol, _), _)| *protocol == Protocol::Udp);
+        by_udp.any(|(published, targets)| next.targets.get(published) != Some(targets))
+    }
+
+    pub(super) fn write(&self, table: &mut Table, leg: &str) {
+        table.remove_prefixed(PREFIX);
+        self.write_delivery(table);
+        self.write_arrival(table, leg);
+        // Unlike a task, a host does not remember who passed a connection on.
+        let masquerade = |other: &Ipv4Addr| Rule::new().output(leg).destination(alias::of(*other)).masquerade();
+        translate(table, "leaving", HookPoint::Postrouting, 100, self.other_legs.iter().map(masquerade).collect());
+    }
+
+    fn write_delivery(&self, table: &mut Table) {
+        let (mut deliver, mut own_ports) = (Vec::new(), Vec::new());
+        for (&published, targets) in &self.targets {
+            let (_, number) = published;
+            if targets.contains(&number) {
+                own_ports.push(to_port(published).verdict(Verdict::Accept));
+            } else if let Some(target) = targets.first() {
+                deliver.push(to_port(published).dnat_port(self.address, *target));
+            }
+        }
+        deliver.extend(own_ports.iter().cloned());
+        table.chain(DELIVER, Chain::regular(deliver));
+        table.chain(OWN_PORTS, Chain::regular(own_ports));
+    }
+
+    fn write_arrival(&self, table: &mut Table, leg: &str) {
+        let mut ports = BTreeSet::new();
+        for ((protocol, _), targets) in &self.targets {
+            ports.extend(targets.iter().map(|target| (*protocol, *target)));
+        }
+        let (mut accepted, mut destinations, mut sources) = (Vec::new(), Vec::new(), Vec::new());
+        for port @ (protocol, _) in ports {
+            let passed_on = || to_port(port).input(leg).destination(alias::of(self.leg_address));
+            accepted.push(passed_on().state_new().verdict(Verdict::Accept));
+            destinations.push(passed_on().dnat(self.address));
+            if protocol == Protocol::Udp {
+                // A socket on all addresses would answer another leg from this leg's address, which was not asked.
+                sources.push(to_port(port).input(leg).snat(self.address));
+            }
+        }
+        table.chain(PASSED_ON, Chain::regular(accepted));
+        // This comes before the published ports, whose limits the first host has checked.
+        translate(table, "arriving", HookPoint::Prerouting, -101, destinations);
+        translate(table, "datagrams", HookPoint::Input, 100, sources);
+    }
+}
+
+fn to_port((protocol, number): Port) -> Rule {
+    Rule::new().l4proto(protocol.number()).destination_port(number)
+}
+
+/// Adds a NAT chain, unless it would be empty.
+fn translate(table: &mut Table, name: &str, point: HookPoint, priority: i32, rules: Vec<Rule>) {
+    if !rules.is_empty() {
+        table.chain(format!("{PREFIX}{name}"), Chain::base(Hook::new(ChainType::Nat, point, priority), rules));
+    }
+}
