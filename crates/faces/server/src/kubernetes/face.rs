@@ -68,8 +68,12 @@ impl Face {
 
     /// Returns the newest View once it has this index of the log.
     pub(super) async fn view_from(&self, index: u64) -> Result<View> {
+        self.view_within(index, CATCH_UP_TIMEOUT).await
+    }
+
+    pub(super) async fn view_within(&self, index: u64, patience: Duration) -> Result<View> {
         let mut changes = self.node().changes();
-        let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
+        let deadline = tokio::time::Instant::now() + patience;
         loop {
             let view = self.view()?;
             if view.index() >= index {

@@ -28,6 +28,9 @@ const BOOKMARK_PAUSE: Duration = Duration::from_secs(10);
 /// A watch outlasts its kind by this time, in which an operator hears of the deleted definition. kopf fails otherwise.
 const NOTICE_TIME: Duration = Duration::from_secs(5);
 
+/// A client of a leader that has died can be ahead of all other managers until they have elected the next.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
+
 struct Watch {
     face: Arc<Face>,
     /// `None` once the watch is over.
@@ -53,7 +56,7 @@ pub(super) async fn start(
     let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_SECONDS);
     let lapse = client.lapse(&face, target.action());
 
-    let view = face.view_from(version.map_or(0, |version| version / 2)).await;
+    let view = face.view_within(version.map_or(0, |version| version / 2), ELECTION_TIMEOUT).await;
     let log = face.changes.clone();
     let begin = move || match (view?, version) {
         (_, Some(version)) if !is_streaming_list => Cursor::resume(version, &log, target, shape),
