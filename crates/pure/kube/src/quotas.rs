@@ -4,5 +4,5 @@ mod limit_ranges;
 mod pod_specs;
 mod resource_quotas;
 
-pub(crate) use self::limit_ranges::{LimitRanges, apply_limits};
+pub(crate) use self::limit_ranges::{LimitRanges, apply_limits, limit_template};
 pub(crate) use self::resource_quotas::{ResourceQuotas, check};

@@ -41,6 +41,9 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let name = ObjectName::new(resource.stored_as(), &action.namespace, &request.name);
     let mut write = Write::new(view, request.now, request.random, name);
     write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
+    let everywhere = skep_access::kubernetes::Action { namespace: String::new(), ..action.clone() };
+    let is_controller = resource.is_namespaced && authorize(view, &request.user, &everywhere).is_ok();
+    write.kind_of_controller = is_controller.then(|| resource.stored_as());
     let mut outcome = match (&request.verb, request.subresource.as_str()) {
         (Verb::Delete(options), "") => delete::delete(&mut write, kind, request, options)?,
         (Verb::Create(eviction), "eviction") => delete::evict(&mut write, kind, resource, eviction)?,
@@ -60,7 +63,7 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let name = write.name.clone();
     compile::follow_up(&mut write)?;
     write.name = name;
-    crate::quotas::check(&write)?;
+    crate::quotas::check(&mut write)?;
     outcome.warnings = std::mem::take(&mut write.warnings);
     outcome.intent = write.into_intent(request.user.clone(), action)?;
     Ok(outcome)

@@ -32,6 +32,8 @@ pub(crate) struct Write<'a> {
     pub(crate) is_in_foreground: bool,
     /// True if an admin asks. False in the leader's chores, which may complete an operator's request.
     pub(crate) is_by_admin: bool,
+    /// The request's kind, if a ClusterRoleBinding lets its user write that in every namespace.
+    pub(crate) kind_of_controller: Option<&'static str>,
     pub(crate) warnings: Vec<String>,
     /// The status that the request stores with its object, or null for none. Without it, the stored one stays.
     pub(crate) status: Option<Value>,
@@ -66,6 +68,7 @@ impl<'a> Write<'a> {
             grace_seconds: None,
             is_in_foreground: false,
             is_by_admin: false,
+            kind_of_controller: None,
             warnings: Vec::new(),
             status: None,
             objects: BTreeMap::new(),
@@ -105,6 +108,24 @@ impl<'a> Write<'a> {
     /// Has the door refuse the write unless an admin makes it. `what` is like `the node port 30080`.
     pub(crate) fn needs_admin(&mut self, what: impl Into<String>) {
         self.privileges.push(what.into());
+    }
+
+    /// Ports and domains are shared by all namespaces, so a right in one of them is not enough to take one.
+    pub(crate) fn may_publish(&self) -> bool {
+        // An Ingress can bring its Certificate.
+        let covers =
+            |kind: &str| kind == self.name.resource || (kind == "ingresses" && self.name.resource == "certificates");
+        self.kind_of_controller.is_some_and(covers)
+    }
+
+    pub(crate) fn needs_right_to_publish(&mut self, what: impl Into<String>) {
+        if !self.may_publish() {
+            self.needs_admin(format!(
+                "{} (a ClusterRoleBinding that grants {} also allows this)",
+                what.into(),
+                self.name.resource
+            ));
+        }
     }
 
     /// For names and addresses. It is no secret.

@@ -50,7 +50,7 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, service: &mut Clust
     if let Some(old) = view.get::<ClusterService>(&key_of(object)).map(|stored| stored.spec) {
         let has_other_clients = service.is_published() && old.source_ranges != service.source_ranges;
         if has_other_clients || (service.is_load_balancer && old.external_addresses != service.external_addresses) {
-            write.needs_admin("a change to who reaches a published port");
+            write.needs_right_to_publish("a change to who reaches a published port");
         }
     }
     Ok(())

@@ -142,7 +142,7 @@ fn check_new_ports(write: &mut Write<'_>, key: &str, service: &ClusterService) -
                 format!("the Service {other} publishes port {number}/{protocol}: choose another"),
             ));
         }
-        write.needs_admin(format!("the published port {number}"));
+        write.needs_right_to_publish(format!("the published port {number}"));
     }
     Ok(())
 }

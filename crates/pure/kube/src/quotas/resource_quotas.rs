@@ -1,4 +1,4 @@
-//! ResourceQuotas. Like a stack's quota they count what the objects allow, and refuse a write that raises it too far.
+//! ResourceQuotas. They count what the objects ask for, and refuse a write that raises it too far.
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;
@@ -6,6 +6,7 @@ use skep_kubeapi::{Status, catalog, quantity};
 use skep_model::kubernetes::ObjectName;
 use skep_store::View;
 
+use super::limit_ranges::{RANGES, with_defaults};
 use super::pod_specs::{self, POD_SPECS};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
@@ -49,9 +50,7 @@ impl<'a> Measure<'a> {
 
     fn depends_on(&self, plural: &str) -> bool {
         match self {
-            Self::Pods | Self::Amount(..) => {
-                pod_specs::pointer(plural).is_some() || plural == "horizontalpodautoscalers"
-            }
+            Self::Pods | Self::Amount(..) => pod_specs::pointer(plural).is_some(),
             Self::Storage => plural == CLAIMS,
             Self::LoadBalancers | Self::NodePorts => plural == "services",
             Self::Objects(counted) => plural == *counted,
@@ -62,15 +61,13 @@ impl<'a> Measure<'a> {
     fn used(&self, view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> i64 {
         let sum = |plural: &str, of: &dyn Fn(&Value) -> i64| list(plural).iter().map(of).fold(0, i64::saturating_add);
         let of_pods = |of_one: &dyn Fn(&Value) -> i64| {
-            let autoscalers = list("horizontalpodautoscalers");
+            let ranges = list(RANGES);
             let sums = POD_SPECS.iter().map(|(plural, spec_at)| {
                 sum(plural, &|object| {
-                    object.pointer(spec_at).map_or(0, of_one).saturating_mul(most_pods(
-                        view,
-                        plural,
-                        object,
-                        &autoscalers,
-                    ))
+                    object
+                        .pointer(spec_at)
+                        .map_or(0, |pod| of_one(&with_defaults(&ranges, pod)))
+                        .saturating_mul(wanted_pods(view, plural, object))
                 })
             });
             sums.chain(strays(view, namespace, list).iter().map(|template| of_one(&template["spec"])))
@@ -108,11 +105,12 @@ fn strays(view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> Ve
     templates
 }
 
-/// The pods that an object can have at once, without those of a surge.
-fn most_pods(view: &View, plural: &str, object: &Value, autoscalers: &[Value]) -> i64 {
+/// The pods that an object asks for now, without those of a surge.
+fn wanted_pods(view: &View, plural: &str, object: &Value) -> i64 {
     let spec = &object["spec"];
+    let service = names::service_of(view, &ObjectName::new(plural, object.namespace(), object.name()));
     let has_ended = || {
-        let service = names::service_of(view, &ObjectName::new(plural, object.namespace(), object.name()))?;
+        let service = service?;
         let mut tasks = view.tasks_of_service(&service.id);
         let has_run =
             plural == "pods" && service.spec.mode.is_job() && tasks.any(|task| task.status.state.is_terminal());
@@ -121,13 +119,13 @@ fn most_pods(view: &View, plural: &str, object: &Value, autoscalers: &[Value]) -
     match plural {
         "pods" | "jobs" if has_ended() == Some(true) => 0,
         "jobs" => spec["parallelism"].as_i64().unwrap_or(1),
-        "cronjobs" => spec["jobTemplate"]["spec"]["parallelism"].as_i64().unwrap_or(1),
+        "cronjobs" => {
+            service.map_or(0, |service| view.tasks_of_service(&service.id).filter(|task| task.is_live()).count() as i64)
+        }
         "daemonsets" => view.nodes_len() as i64,
         _ => {
-            let is_target = |target: &Value| target["kind"] == object["kind"] && target["name"] == object.name();
-            let own = autoscalers.iter().filter(|autoscaler| is_target(&autoscaler["spec"]["scaleTargetRef"]));
-            own.filter_map(|autoscaler| autoscaler["spec"]["maxReplicas"].as_i64())
-                .fold(spec["replicas"].as_i64().unwrap_or(1), i64::max)
+            let autoscaled = service.and_then(|service| i64::try_from(view.scaled_count(service)?).ok());
+            spec["replicas"].as_i64().max(autoscaled).unwrap_or(1)
         }
     }
 }
@@ -139,7 +137,23 @@ fn shown(millis: i64) -> String {
 }
 
 /// Refuses a complete write that takes a namespace further beyond a quota.
-pub(crate) fn check(write: &Write<'_>) -> Result<(), Status> {
+pub(crate) fn check(write: &mut Write<'_>) -> Result<(), Status> {
+    const UNCHECKED: [&str; 2] = ["cronjobs", "horizontalpodautoscalers"];
+    let ObjectName { resource, namespace, .. } = &write.name;
+    let has = |plural: &str| write.view.document_count(plural, namespace) > 0;
+    let is_stored = write.objects.get(&write.name).is_some_and(Option::is_some);
+    let meets_quota = if resource == QUOTAS {
+        UNCHECKED.into_iter().any(has)
+    } else {
+        UNCHECKED.contains(&resource.as_str()) && has(QUOTAS)
+    };
+    if is_stored && meets_quota {
+        write.warn("a ResourceQuota counts the pods of CronJobs and autoscalers, but does not hold them back");
+    }
+    check_growth(write)
+}
+
+fn check_growth(write: &Write<'_>) -> Result<(), Status> {
     let (view, namespace) = (write.view, Some(write.name.namespace.as_str()));
     let written = || write.objects.iter().filter_map(|(name, object)| Some((name, object.as_ref()?)));
     for quota in documents::list(view, QUOTAS, namespace) {
@@ -151,9 +165,10 @@ pub(crate) fn check(write: &Write<'_>) -> Result<(), Status> {
                 continue;
             };
             if let Measure::Amount(side, resource) = measure
-                && written()
-                    .filter_map(|(name, object)| new_pod_spec(view, name, object))
-                    .any(|pod| pod_specs::of_pod(pod, side, resource).is_none())
+                && written().filter_map(|(name, object)| new_pod_spec(view, name, object)).any(|pod| {
+                    pod_specs::of_pod(&with_defaults(&write.documents(RANGES, namespace), pod), side, resource)
+                        .is_none()
+                })
             {
                 return Err(write.forbidden(format!("failed quota: {title}: must specify {key} for every container")));
             }

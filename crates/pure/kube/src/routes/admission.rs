@@ -28,7 +28,7 @@ pub(super) fn guard(write: &mut Write<'_>, object: &Value, old: Option<&Value>) 
         all
     };
     if old.is_none_or(|old| old["spec"] != object["spec"] || steering(old) != steering(object)) {
-        write.needs_admin("these routes");
+        write.needs_right_to_publish("these routes");
     }
 }
 

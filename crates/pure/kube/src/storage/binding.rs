@@ -108,6 +108,13 @@ fn fits(volume: &Value, claim: &Value, is_of_admin: bool) -> bool {
 fn provisioning_class(write: &Write<'_>, claim: &Value) -> Result<Value, String> {
     const NONE_FITS: &str = "no free PersistentVolume has its class, size, access modes and labels";
     let named = claim["spec"]["volumeName"].text();
+    if named.starts_with("pvc-") && write.document(VOLUMES, "", named).is_none() {
+        return Err(format!(
+            "{named} was the volume of another claim: make this one again without spec.volumeName, and run \
+             `skep volume undo {}` first if it is to have the data of a deleted one",
+            volume_of(claim)
+        ));
+    }
     if !named.is_empty() {
         return Err(format!("the PersistentVolume {named} is missing, taken, too small, or lacks an access mode"));
     }

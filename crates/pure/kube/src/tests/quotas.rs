@@ -14,17 +14,19 @@ const QUOTA: &str = "{apiVersion: v1, kind: ResourceQuota, metadata: {name: smal
 fn a_range_gives_defaults_to_new_templates_only() {
     let mut cluster = Cluster::new();
     cluster.finish_upgrade();
-    let [old, new] = ["old", "new"].map(|name| deployment("default", name, json!({})).to_string());
-    cluster.apply(&old).unwrap();
+    let limit_after = |cluster: &mut Cluster, container| {
+        cluster.apply(&deployment("default", "web", container).to_string()).unwrap();
+        cluster.settle();
+        cluster.list("pods", "default")[0]["spec"]["containers"][0]["resources"]["limits"]["memory"].take()
+    };
+    limit_after(&mut cluster, json!({}));
     cluster.apply(RANGE).unwrap();
-    for (manifest, limit) in [(&old, None), (&new, Some("64Mi")), (&new, Some("64Mi"))] {
-        let stored = cluster.apply(manifest).unwrap();
-        assert_eq!(
-            stored["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"].as_str(),
-            limit
-        );
-        assert_eq!(stored["metadata"]["generation"], 1);
-    }
+    assert!(limit_after(&mut cluster, json!({})).is_null());
+    assert_eq!(limit_after(&mut cluster, json!({"args": ["1"]})), "64Mi");
+    cluster.apply(&RANGE.replace("64Mi", "256Mi")).unwrap();
+    assert_eq!(limit_after(&mut cluster, json!({"args": ["1"]})), "64Mi");
+    assert_eq!(limit_after(&mut cluster, json!({"args": ["2"]})), "256Mi");
+    assert_eq!(limit_after(&mut cluster, json!({"resources": {"limits": {"memory": "32Mi"}}})), "32Mi");
     let large = deployment("default", "large", json!({"resources": {"limits": {"memory": "2Gi"}}}));
     assert!(cluster.apply(&large.to_string()).unwrap_err().message().contains("maximum memory usage per Container"));
 }
@@ -38,6 +40,11 @@ fn a_quota_refuses_growth_beyond_it() {
     assert!(cluster.apply(&web).unwrap_err().message().contains("must specify limits.memory"));
     cluster.apply(RANGE).unwrap();
     cluster.apply(&web).unwrap();
+    let template = json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox"}]}});
+    let spec = json!({"schedule": "@yearly", "jobTemplate": {"spec": {"template": template}}});
+    let idle = json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "idle"}, "spec": spec});
+    cluster.apply(&idle.to_string()).unwrap();
+    assert!(cluster.warnings[0].contains("does not hold them back"));
     let mut scale =
         |count: u32| cluster.patch("deployments/scale", "default", "web", json!({"spec": {"replicas": count}}));
     scale(2).unwrap();

@@ -1,4 +1,4 @@
-//! The reviews of tokens and access, and tokens in Secrets.
+//! The rights and tokens of service accounts, and their reviews.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: ci}
 roleRef: {kind: ClusterRole, name: view}
-subjects: [{kind: ServiceAccount, name: ci}]
+subjects: [{kind: ServiceAccount, name: ci, namespace: default}]
 ---
 apiVersion: v1
 kind: Secret
@@ -49,5 +49,20 @@ fn a_review_decides_for_the_user_that_it_names() {
         let spec =
             json!({"user": user, "resourceAttributes": {"namespace": "default", "verb": verb, "resource": "pods"}});
         assert_eq!(review(&mut cluster, "subjectaccessreviews", &spec)["allowed"], is_allowed);
+    }
+}
+
+#[test]
+fn a_controller_of_all_namespaces_publishes_ports_and_routes() {
+    let published = [
+        "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, ports: [{port: 80}]}}",
+        "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web},
+          spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}",
+    ];
+    for (binding, refusal) in [("RoleBinding", Some(403)), ("ClusterRoleBinding", None)] {
+        let mut cluster = Cluster::new();
+        cluster.apply(&MANIFEST.replace("RoleBinding", binding).replace("view", "edit")).unwrap();
+        cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+        assert_eq!(published.map(|object| cluster.apply(object).err().map(|status| status.code())), [refusal; 2]);
     }
 }

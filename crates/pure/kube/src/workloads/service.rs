@@ -59,6 +59,7 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -
     if let Some(left) = names::service_of(write.view, &write.name).filter(|service| service.remains().is_some()) {
         release::take_over(write, left, object)?;
     }
+    crate::quotas::limit_template(write, &mut shape.template)?;
     let claims = object["spec"]["volumeClaimTemplates"].items();
     let mut spec = pod::compile(write, &shape.template, shape.path, shape.naming, claims)?;
     spec.name = names::service_name(&write.name);

@@ -60,9 +60,9 @@ impl Kind for Certificates {
             // The issuer may come or change later, so the leader checks this again.
             if view.get::<CertificateIssuer>(&wish.issuer).is_some_and(|issuer| is_for_admins(issuer.name, issuer.spec))
             {
-                write.needs_admin(format!("a certificate from {}", wish.issuer));
+                write.needs_right_to_publish(format!("a certificate from {}", wish.issuer));
             }
-            request.is_approved = write.is_by_admin;
+            request.is_approved = write.is_by_admin || write.may_publish();
         }
         secrets::store_request(write, object, request);
         Ok(())
