@@ -2,6 +2,7 @@
 
 mod firewalls;
 mod listed;
+mod own_ports;
 mod pods;
 mod services;
 mod sources;
@@ -39,6 +40,8 @@ pub(crate) fn depends_on(event: &Event) -> bool {
                 |task: &Task| (task.networks.len(), task.desired_state, task.networks.is_empty() && task.can_serve());
             shown(old) != shown(new)
         }
+        Object::Service(Some(old), Some(new)) => own_ports::host_pods(old) != own_ports::host_pods(new),
+        Object::Node(Some(old), Some(new)) => own_ports::is_too_old(old) != own_ports::is_too_old(new),
         _ if event.is_about::<Document>() => event.name().starts_with("namespaces/"),
         _ => {
             let is_of_services = event.is_about::<ClusterService>() || event.is_about::<FixedBackends>();

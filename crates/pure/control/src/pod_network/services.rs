@@ -18,6 +18,7 @@ use skep_model::task::TaskState;
 use skep_store::View;
 
 use super::listed::Listed;
+use super::own_ports;
 use super::pods::{Pod, Pods, is_reachable};
 use super::sources::Sources;
 use crate::routing::Routing;
@@ -37,7 +38,7 @@ fn dns_label(name: &str) -> String {
     name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-")
 }
 
-/// The ports that no load balancer can get, each with its holder in words.
+/// The ports that no other load balancer can get, each with its holder in words.
 pub fn holders_of_ports(view: &View) -> BTreeMap<(Protocol, u16), String> {
     let mut holders = BTreeMap::from_iter(swarm_ports(view).into_iter().map(|port| (port, "the swarm".to_owned())));
     holders.insert(SSH, "the SSH server".to_owned());
@@ -48,7 +49,12 @@ pub fn holders_of_ports(view: &View) -> BTreeMap<(Protocol, u16), String> {
     for service in view.services() {
         let given = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         for port in given.chain(service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)) {
-            holders.insert((port.protocol, port.published_port), format!("the service {}", service.spec.name));
+            let port = (port.protocol, port.published_port);
+            if let Some(balancer) = own_ports::balancer_of(view, service, port) {
+                holders.entry(port).or_insert_with(|| format!("the Service {balancer}"));
+            } else {
+                holders.insert(port, format!("the service {}", service.spec.name));
+            }
         }
     }
     for stored in view.all::<ClusterService>() {

@@ -288,3 +288,17 @@ fn the_guards_of_a_published_port_reach_the_hosts_and_only_an_admin_changes_them
         );
     }
 }
+
+#[test]
+fn a_pod_on_the_hosts_network_shares_its_port_only_with_a_load_balancer_that_leads_there() {
+    let mut cluster = Cluster::new();
+    let spec = "{hostNetwork: true, containers: [{name: main, image: busybox, ports: [{containerPort: 81}]}]}";
+    let metadata = "{name: one, labels: {app: web}}";
+    cluster.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {spec}}}")).unwrap();
+    for (target, is_shared) in [(82, false), (81, true)] {
+        let spec = format!("type: LoadBalancer, ports: [{{port: 81, targetPort: {target}}}]");
+        cluster.apply(&service("web", &spec)).unwrap();
+        cluster.settle();
+        assert_eq!(Services::of(cluster.view()).0["default/web"].obstacle.is_none(), is_shared);
+    }
+}

@@ -58,4 +58,4 @@ spec:
       imagePullPolicy: IfNotPresent
       env: [{name: OWN, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]
       command: [sh, -c, "mkdir /www; cd /www; echo at-home >index.html; exec httpd -f -p $OWN:8123"]
-      readinessProbe: {httpGet: {port: 8123}, periodSeconds: 1, timeoutSeconds: 5}
+      ports: [{containerPort: 8123}]
