@@ -13,7 +13,7 @@ mod stored_form;
 mod sweep;
 mod update;
 
-use skep_access::kubernetes::authorize;
+use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::Status;
 use skep_model::access::Role;
 use skep_model::kubernetes::ObjectName;
@@ -41,7 +41,8 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let name = ObjectName::new(resource.stored_as(), &action.namespace, &request.name);
     let mut write = Write::new(view, request.now, request.random, name);
     write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
-    let everywhere = skep_access::kubernetes::Action { namespace: String::new(), ..action.clone() };
+    let everywhere =
+        Action { namespace: String::new(), name: String::new(), subresource: String::new(), ..action.clone() };
     let is_controller = resource.is_namespaced && authorize(view, &request.user, &everywhere).is_ok();
     write.kind_of_controller = is_controller.then(|| resource.stored_as());
     let mut outcome = match (&request.verb, request.subresource.as_str()) {

@@ -153,6 +153,11 @@ impl<'a> Write<'a> {
         self.services.insert(spec.name.clone(), Some(spec));
     }
 
+    /// The service that this write stores for a workload, if it stores one.
+    pub(crate) fn compiled(&self, service: &str) -> Option<&ServiceSpec> {
+        self.services.get(service)?.as_ref()
+    }
+
     pub(crate) fn remove_service(&mut self, name: impl Into<String>) {
         self.services.insert(name.into(), None);
     }

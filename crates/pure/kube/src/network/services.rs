@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE};
+use skep_model::network::HOST;
 use skep_model::service::Protocol;
 use skep_store::Format;
 use skep_store::View;
@@ -124,6 +125,18 @@ fn check_new_ports(write: &mut Write<'_>, key: &str, service: &ClusterService) -
         BTreeSet::from_iter(service.node_ports().chain(service.balancer_ports()).map(|(port, _)| port))
     };
     let view = write.view;
+    // Through a pod on the host's network, a published port can lead to any port of that host.
+    let is_redirected = view
+        .get::<ClusterService>(key)
+        .is_some_and(|old| old.spec.selector != service.selector || old.spec.ports != service.ports);
+    let has_host_pods = || {
+        view.services_of(&write.name.namespace)
+            .flat_map(|workload| &workload.spec.task.networks)
+            .any(|network| network.target == HOST)
+    };
+    if is_redirected && service.is_published() && has_host_pods() {
+        write.needs_right_to_publish("new targets of a published port, beside pods on the host's network");
+    }
     let held = view.get::<ClusterService>(key).map(|stored| published(stored.spec));
     for port @ (protocol, number) in
         published(service).into_iter().filter(|port| held.as_ref().is_none_or(|held| !held.contains(port)))

@@ -57,17 +57,24 @@ impl<'a> Measure<'a> {
         }
     }
 
-    /// `list` returns the namespace's stored objects of a kind.
-    fn used(&self, view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> i64 {
+    /// Measures the View, or the namespace as `write` leaves it.
+    fn used(&self, view: &View, namespace: &str, write: Option<&Write<'_>>) -> i64 {
+        let list = &|plural: &str| match write {
+            Some(write) => write.documents(plural, Some(namespace)),
+            None => documents::list(view, plural, Some(namespace)),
+        };
+        // Only the service has the defaults that the pods really got.
+        let template = |object: ObjectName| {
+            let written = write.and_then(|write| write.compiled(&names::service_name(&object)));
+            let spec = written.or_else(|| Some(&names::service_of(view, &object)?.spec))?;
+            spec.task.pod.as_ref()?.identity.as_ref()?.template.parse::<Value>().ok()
+        };
         let sum = |plural: &str, of: &dyn Fn(&Value) -> i64| list(plural).iter().map(of).fold(0, i64::saturating_add);
         let of_pods = |of_one: &dyn Fn(&Value) -> i64| {
-            let ranges = list(RANGES);
-            let sums = POD_SPECS.iter().map(|(plural, spec_at)| {
+            let sums = POD_SPECS.iter().map(|(plural, _)| {
                 sum(plural, &|object| {
-                    object
-                        .pointer(spec_at)
-                        .map_or(0, |pod| of_one(&with_defaults(&ranges, pod)))
-                        .saturating_mul(wanted_pods(view, plural, object))
+                    let pod = template(ObjectName::new(plural, namespace, object.name())).unwrap_or_default();
+                    of_one(&pod["spec"]).saturating_mul(wanted_pods(view, plural, object))
                 })
             });
             sums.chain(strays(view, namespace, list).iter().map(|template| of_one(&template["spec"])))
@@ -172,8 +179,8 @@ fn check_growth(write: &Write<'_>) -> Result<(), Status> {
             {
                 return Err(write.forbidden(format!("failed quota: {title}: must specify {key} for every container")));
             }
-            let before = measure.used(view, &write.name.namespace, &|plural| documents::list(view, plural, namespace));
-            let after = measure.used(view, &write.name.namespace, &|plural| write.documents(plural, namespace));
+            let before = measure.used(view, &write.name.namespace, None);
+            let after = measure.used(view, &write.name.namespace, Some(write));
             if after > before.max(quantity::millis(&hard.as_str().into()).unwrap_or(i64::MAX)) {
                 let [more, used] = [after - before, before].map(shown);
                 return Err(write.forbidden(format!(
@@ -224,11 +231,9 @@ impl Kind for ResourceQuotas {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        let list = |plural: &str| documents::list(view, plural, Some(object.namespace()));
         let hard = object["spec"]["hard"].text_map();
         let used = Value::from_iter(
-            hard.keys()
-                .filter_map(|key| Some((key, shown(Measure::parse(key)?.used(view, object.namespace(), &list))))),
+            hard.keys().filter_map(|key| Some((key, shown(Measure::parse(key)?.used(view, object.namespace(), None))))),
         );
         object["status"] = json!({"hard": hard, "used": used});
         0

@@ -45,6 +45,7 @@ fn a_quota_refuses_growth_beyond_it() {
     let idle = json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "idle"}, "spec": spec});
     cluster.apply(&idle.to_string()).unwrap();
     assert!(cluster.warnings[0].contains("does not hold them back"));
+    cluster.delete("limitranges", "default", "usual").unwrap();
     let mut scale =
         |count: u32| cluster.patch("deployments/scale", "default", "web", json!({"spec": {"replicas": count}}));
     scale(2).unwrap();

@@ -66,3 +66,25 @@ fn a_controller_of_all_namespaces_publishes_ports_and_routes() {
         assert_eq!(published.map(|object| cluster.apply(object).err().map(|status| status.code())), [refusal; 2]);
     }
 }
+
+#[test]
+fn the_right_to_write_a_status_does_not_change_a_route() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&MANIFEST.replace("RoleBinding", "ClusterRoleBinding").replace("view", "reporter")).unwrap();
+    let objects = "
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: reporter}
+rules: [{apiGroups: [networking.k8s.io], resources: [ingresses/status], verbs: [patch]}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web, annotations: {nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8}}
+spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}";
+    cluster.apply(objects).unwrap();
+    cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+    let mut patch = |patch| cluster.patch("ingresses/status", "default", "web", patch);
+    let status = json!({"loadBalancer": {"ingress": [{"hostname": "edge.example.com"}]}});
+    assert_eq!(patch(json!({"status": status})).unwrap()["status"], status);
+    assert_eq!(patch(json!({"metadata": {"annotations": null}})).unwrap_err().code(), 403);
+}
