@@ -80,6 +80,8 @@ impl From<String> for Refusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     Own,
+    /// The swarm signs Certificates of the Kubernetes API here, so that no identity waits for their keys.
+    Requests,
     Acme(u8),
 }
 
@@ -153,7 +155,9 @@ type Schedule = Vec<(Timestamp, Order)>;
 pub struct Keeper {
     own: Gate,
     acme: Gate,
+    requests: Gate,
     is_own_lane_busy: bool,
+    is_request_lane_busy: bool,
     acme_orders: BTreeMap<Lane, Order>,
     /// For each ACME server that has answered 503, the end of its `Retry-After`.
     outages: BTreeMap<String, Timestamp>,
@@ -214,8 +218,11 @@ impl Keeper {
             }
         }
         schedule.sort_by_key(|(start, _)| *start);
-        let (acme, own) = schedule.into_iter().partition(|(_, order)| matches!(order.issuer, Issuer::Acme(_)));
-        self.start_own(own, facts.now, &mut decision);
+        let (acme, own): (Schedule, Schedule) =
+            schedule.into_iter().partition(|(_, order)| matches!(order.issuer, Issuer::Acme(_)));
+        let (requested, own) = own.into_iter().partition(|(_, order)| order.job.is_some());
+        self.start_own(Lane::Requests, requested, facts.now, &mut decision);
+        self.start_own(Lane::Own, own, facts.now, &mut decision);
         if !view.is_rehearsal() {
             self.start_acme(view, acme, usage, facts.now, &mut decision);
         }
@@ -235,12 +242,17 @@ impl Keeper {
         self.acme_orders.values().any(|order| order.name.trim_start_matches("*.") == name.trim_start_matches("*."))
     }
 
-    fn start_own(&mut self, schedule: Schedule, now: Timestamp, decision: &mut Decision) {
+    fn start_own(&mut self, lane: Lane, schedule: Schedule, now: Timestamp, decision: &mut Decision) {
         let first_start = schedule.first().map(|(start, _)| *start);
-        if !self.is_own_lane_busy && self.own.opens(first_start, Duration::ZERO, now, decision) {
-            self.is_own_lane_busy = true;
+        let (is_busy, gate) = if lane == Lane::Requests {
+            (&mut self.is_request_lane_busy, &mut self.requests)
+        } else {
+            (&mut self.is_own_lane_busy, &mut self.own)
+        };
+        if !*is_busy && gate.opens(first_start, Duration::ZERO, now, decision) {
+            *is_busy = true;
             let due = schedule.into_iter().take_while(|(start, _)| *start <= now);
-            decision.orders.push((Lane::Own, due.map(|(_, order)| order).collect()));
+            decision.orders.push((lane, due.map(|(_, order)| order).collect()));
         }
     }
 
@@ -284,6 +296,7 @@ impl Keeper {
     pub fn finished(&mut self, lane: Lane, are_stored: bool, now: Timestamp) {
         let (was_busy, gate) = match lane {
             Lane::Own => (std::mem::take(&mut self.is_own_lane_busy), &mut self.own),
+            Lane::Requests => (std::mem::take(&mut self.is_request_lane_busy), &mut self.requests),
             Lane::Acme(_) => (self.acme_orders.remove(&lane).is_some(), &mut self.acme),
         };
         debug_assert!(was_busy, "only orders that were started can end");

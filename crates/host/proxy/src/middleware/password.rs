@@ -51,8 +51,8 @@ pub(super) async fn verify(user: &str, password: &str, hash: &str) -> bool {
 fn matches(password: &str, hash: &str) -> bool {
     match (hash.strip_prefix("{SHA}"), &hash.split('$').collect::<Vec<_>>()[..]) {
         _ if password.len() > MAX_PASSWORD_BYTES => false,
-        _ if let Some(digits) = hash.strip_prefix(PLAIN) => {
-            is_equal(&fingerprint(digits), &fingerprint(&hex::encode(password)))
+        (None, [start, sum]) if let Some(salt) = start.strip_prefix(PLAIN) => {
+            is_equal(sum, &hex::encode(digest::digest(&digest::SHA256, format!("{salt}{password}").as_bytes())))
         }
         (Some(sum), _) => {
             let sha1 = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());

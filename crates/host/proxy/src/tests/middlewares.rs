@@ -41,6 +41,7 @@ async fn basic_authentication_takes_each_kind_of_hash_and_no_wrong_password() {
         "apr:$apr1$saltsalt$LrttParrLPdxvgutaSXWJ0".to_owned(),
         "md5:$1$saltsalt$9xy1btjgzLYfb7hivXtC//".to_owned(),
         "sha:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=".to_owned(),
+        "salted:{HEX}ab$5e2f50912695cd3757c0f49ded31c51568f790c04ec82ade18df999a40464bf3".to_owned(),
         format!("bcrypt:{}", bcrypt::hash("secret", 4).unwrap()),
     ];
     let labels = format!(
@@ -53,7 +54,7 @@ async fn basic_authentication_takes_each_kind_of_hash_and_no_wrong_password() {
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
         host.send("GET", "app", &[("authorization", &authorization), ("x_user", "root")], "").await.status
     };
-    for user in ["apr", "md5", "sha", "bcrypt"] {
+    for user in ["apr", "md5", "sha", "salted", "bcrypt"] {
         assert_eq!(sign_in(format!("{user}:secret")).await, 200, "{user}");
         let seen = task.last_request();
         assert_eq!(["x-user", "x_user", "authorization"].map(|name| seen.header(name)), [user, "", ""]);

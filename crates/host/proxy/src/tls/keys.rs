@@ -50,3 +50,36 @@ pub(super) fn read(text: &str) -> Result<KeyPair, Error> {
     let der = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| Error::NoKey)?;
     Ok(KeyPair::try_from(&der)?)
 }
+
+/// Whether the text is a readable key of this type.
+pub fn is_of_type(text: &str, key_type: KeyType) -> bool {
+    let Ok(key) = read(text) else { return false };
+    let bits = match key_type {
+        KeyType::Ec256 => return key.is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256),
+        KeyType::Ec384 => return key.is_compatible(&rcgen::PKCS_ECDSA_P384_SHA384),
+        KeyType::Ec521 => return key.is_compatible(&rcgen::PKCS_ECDSA_P521_SHA512),
+        KeyType::Ed25519 => return key.is_compatible(&rcgen::PKCS_ED25519),
+        KeyType::Rsa2048 => 2048,
+        KeyType::Rsa3072 => 3072,
+        KeyType::Rsa4096 => 4096,
+        KeyType::Rsa8192 => 8192,
+    };
+    let der = key.serialized_der();
+    let pair = rsa::KeyPair::from_pkcs8(der).or_else(|_| rsa::KeyPair::from_der(der));
+    pair.is_ok_and(|pair| pair.public_modulus_len() * 8 == bits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_only_of_its_own_type() {
+        let types = [KeyType::Ec256, KeyType::Ec384, KeyType::Ec521, KeyType::Ed25519, KeyType::Rsa2048];
+        for (own, is_pkcs8) in types.into_iter().flat_map(|own| [(own, false), (own, true)]) {
+            let key = generate(own, is_pkcs8).unwrap();
+            assert_eq!(types.map(|other| is_of_type(&key, other)), types.map(|other| other == own));
+            assert!(!is_of_type(&key, KeyType::Rsa4096) && !is_of_type("", own));
+        }
+    }
+}

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::certificate::{Certificate, WAITS};
+use skep_model::certificate_request::CertificateRequest;
 use skep_routes::certificates::Issuer;
 use skep_routes::resolver::LETS_ENCRYPT;
 use skep_store::View;
 
 use super::Held;
+use super::issuers::{self, Signatory};
 
 /// A token bucket.
 struct Limit {
@@ -71,7 +73,13 @@ impl Usage {
             let is_new = stored.spec.issuer == LETS_ENCRYPT && stored.status.issued.is_none();
             Some((stored.status.failure.as_ref().filter(|_| is_new)?.at, None))
         });
-        let mut orders: Vec<_> = first_certificates.chain(failures).collect();
+        let first_grants = view.all::<CertificateRequest>().filter_map(|request| {
+            let granted = request.status.granted.as_ref().filter(|granted| granted.revision == 1)?;
+            let Ok(Signatory::Acme { account, .. }) = issuers::of_request(view, &request) else { return None };
+            let name = granted.wish.hosts.first().map(String::as_str);
+            (Issuer::Acme(*account).name() == LETS_ENCRYPT).then_some((granted.not_before.plus(BACKDATING), name))
+        });
+        let mut orders: Vec<_> = first_certificates.chain(first_grants).chain(failures).collect();
         orders.sort();
         let mut usage = Self::default();
         for (at, issued_name) in orders {

@@ -16,11 +16,11 @@ use skep_store::{Change, View};
 use super::issuers::{self, Signatory, content_of};
 use super::{Decision, Facts, Order, Refusal, Schedule, failed_order, next_try};
 
-/// Shortest time between two certificates for one wish, unless the swarm signs and the Secret is gone.
-const MIN_PAUSE: Duration = Duration::from_mins(1);
+/// Shortest time before a renewal. A large RSA key takes the leader many seconds.
+const MIN_PAUSE: Duration = Duration::from_mins(10);
 /// Age below which a certificate without a known root is not renewed. It is from an ACME server, which limits orders.
 const MIN_ACME_AGE: Duration = Duration::from_hours(48);
-/// Most jobs that the swarm signs in a row, because the identities of services wait for them.
+/// Most jobs that the swarm signs in a row, because the later ones may be outdated by their turn.
 const MAX_OWN_JOBS: usize = 4;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -30,7 +30,7 @@ pub struct Job {
     pub signatory: Signatory,
     /// `None` to try the issuer: an ACME account is registered, and an authority's key is checked.
     pub wish: Option<CertificateWish>,
-    /// The key to use again, as PEM.
+    /// The key to use again if it is of the wished type, as PEM.
     pub key: Option<String>,
     basis: u64,
 }
@@ -97,6 +97,15 @@ fn observed(view: &View, request: &Stored<'_, CertificateRequest>, facts: Facts<
     }
     if let Some(granted) = &mut progress.granted {
         granted.is_expired = granted.not_after <= facts.now;
+        // Whoever keeps deleting the Secret must not use up the authority's limit, so it gets the same contents again.
+        let is_young = !granted.is_expired && facts.now < granted.at.plus(MIN_ACME_AGE);
+        if is_young
+            && granted.wish == *wish
+            && !is_in_secret(view, granted)
+            && matches!(issuers::of_request(view, request), Ok(Signatory::Acme { .. }))
+        {
+            granted.is_delivered = false;
+        }
     }
     progress
 }
@@ -107,8 +116,7 @@ fn next_job(view: &View, request: &Stored<'_, CertificateRequest>) -> Option<(Ti
     let granted = request.status.granted.as_ref();
     let due = match granted.filter(|granted| granted.wish == *wish) {
         Some(granted) if !granted.is_delivered || is_in_secret(view, granted) => renewal_time(request.spec, granted),
-        // Somebody has deleted or changed the Secret, perhaps because its key has leaked.
-        Some(granted) if matches!(signatory, Signatory::Acme { .. }) => granted.at.plus(MIN_PAUSE),
+        // The wish is new, or somebody has deleted or changed the Secret, perhaps because its key has leaked.
         _ => Timestamp::ZERO,
     };
     let is_same_kind =

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_access::token::digest;
 use skep_model::certificate_request::{AUTHORITY, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY};
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::data::DataSet;
 use skep_model::proxy::{HOSTS_LABEL, Purpose, RoutedService};
-use skep_model::resource::{Body, Resource};
+use skep_model::resource::{Body, Resource, Stored};
 use skep_model::route_set::{RouteFilter, RouteSet, SecretFile, password_file};
 use skep_model::secret::Secret;
 use skep_model::{SecretId, ServiceId};
@@ -83,13 +84,14 @@ pub(crate) fn secrets(view: &View) -> Vec<Secret> {
     });
     let file = |name: &String| Some(wrap(Purpose::File, &password_file(name), entry(view, name, PASSWORDS)?));
     let files = files.into_iter().filter_map(|(part, name)| {
-        Some(wrap(Purpose::File, &part.name(name), &part_of(view.get::<DataSet>(name)?.spec, *part)?))
+        Some(wrap(Purpose::File, &part.name(name), &part_of(&view.get::<DataSet>(name)?, *part)?))
     });
     certificates.chain(password_files.into_iter().filter_map(file)).chain(files).collect()
 }
 
 /// Reads a Secret as Traefik does.
-fn part_of(data: &DataSet, part: SecretFile) -> Option<String> {
+fn part_of(secret: &Stored<'_, DataSet>, part: SecretFile) -> Option<String> {
+    let data = secret.spec;
     let only_entry = || if data.entries.len() == 1 { data.text(data.entries.keys().next()?) } else { None };
     match (part, data.text("username").zip(data.text("password"))) {
         (SecretFile::Authorities, _) => {
@@ -97,8 +99,10 @@ fn part_of(data: &DataSet, part: SecretFile) -> Option<String> {
         }
         (SecretFile::Users, None) => only_entry().map(str::to_owned),
         (SecretFile::Users, Some((user, password))) => {
-            let digits = String::from_iter(password.bytes().map(|byte| format!("{byte:02x}")));
-            Some(format!("{user}:{PLAIN}{digits}"))
+            // Every manager must compute the same file, so the salt is not random.
+            let salt = digest(&format!("{} {}", secret.name, secret.meta.created_at.0));
+            let sum = digest(&format!("{salt}{password}"));
+            Some(format!("{user}:{PLAIN}{salt}${sum}"))
         }
     }
 }

@@ -228,7 +228,7 @@ impl Orders {
             }
             return Ok(None);
         };
-        let key = match &job.key {
+        let key = match job.key.as_ref().filter(|key| keys::is_of_type(key, wish.key_type)) {
             Some(key) => key.clone(),
             None => new_key(wish.key_type, wish.is_pkcs8).await?,
         };

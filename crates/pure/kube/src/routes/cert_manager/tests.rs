@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_control::certificates::issuers::{self, Signatory};
-use skep_control::certificates::{Facts, Keeper, Refusal, requests};
+use skep_control::certificates::{Facts, Keeper, Lane, Refusal, requests};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
@@ -150,5 +150,35 @@ fn a_bad_spec_is_refused_with_its_field() {
     ] {
         let refusal = put(&mut cluster, "Certificate", &format!("{WEB}, {bad}")).unwrap_err();
         assert!(refusal.message().contains(bad.split(':').next().unwrap()), "{bad}: {refusal}");
+    }
+}
+
+#[test]
+fn a_deleted_secret_gets_a_young_acme_certificate_again() {
+    let mut cluster = Cluster::new();
+    put(&mut cluster, "Issuer", "selfSigned: {}").unwrap();
+    put(&mut cluster, "Certificate", WEB).unwrap();
+    lead(&mut cluster, None);
+    cluster.delete("issuers", "default", "main").unwrap();
+    put(&mut cluster, "Issuer", ACME).unwrap();
+    for is_restored in [true, false] {
+        cluster.delete("secrets", "default", "web").unwrap();
+        lead(&mut cluster, Some("no"));
+        assert_eq!(cluster.get("secrets", "default", "web").is_ok(), is_restored);
+        cluster.now = cluster.now.plus(DAY * 3);
+    }
+}
+
+#[test]
+fn an_eager_renewal_waits_and_leaves_the_lane_of_identities_free() {
+    let mut cluster = Cluster::new();
+    put(&mut cluster, "Issuer", "selfSigned: {}").unwrap();
+    put(&mut cluster, "Certificate", &format!("{WEB}, renewBefore: 129599m")).unwrap();
+    lead(&mut cluster, None);
+    for (minutes, wanted) in [(5, vec![]), (11, vec![Lane::Requests])] {
+        let now = cluster.now.plus(Duration::from_mins(minutes));
+        let facts = Facts { now, describe: &describe, lacks_port: &|_| false };
+        let orders = Keeper::default().decide(cluster.view(), facts).orders;
+        assert_eq!(Vec::from_iter(orders.into_iter().map(|(lane, _)| lane)), wanted);
     }
 }
