@@ -31,3 +31,7 @@ pub(crate) fn of(object: &Value) -> Document {
         is_terminating: meta::is_terminating(object),
     }
 }
+
+pub(crate) fn names_of(view: &View, plural: &str) -> Vec<ObjectName> {
+    view.documents(plural, None).iter().filter_map(|stored| ObjectName::parse(stored.name)).collect()
+}

@@ -36,6 +36,7 @@ mod pod_templates;
 mod quotas;
 mod rbac;
 mod routes;
+mod shared_tls;
 mod storage;
 mod workloads;
 

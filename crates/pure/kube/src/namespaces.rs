@@ -14,6 +14,7 @@ use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
 use crate::meta;
+use crate::shared_tls;
 use crate::write::Write;
 
 pub(crate) const PERMANENT: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
@@ -58,10 +59,12 @@ impl Kind for Namespaces {
         &[("spec.finalizers", Use::Only(&["kubernetes"], "use metadata.finalizers"))]
     }
 
-    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         let name = object.name().to_owned();
         object["metadata"]["labels"][NAME_LABEL] = name.as_str().into();
         object["spec"] = json!({"finalizers": ["kubernetes"]});
+
+        shared_tls::guard_change(write, object, old);
 
         let mut labels = object["metadata"]["labels"].text_map();
         if labels.get(SECURITY_LABEL).is_some_and(|level| level != "privileged") {

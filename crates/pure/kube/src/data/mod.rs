@@ -15,6 +15,7 @@ use crate::accounts;
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
+use crate::shared_tls;
 use crate::write::Write;
 
 /// Limit of all values of one object.
@@ -78,6 +79,7 @@ impl Kind for Data {
         if object["type"] == accounts::TOKEN_TYPE {
             accounts::fill_token_secret(write, object, old)?;
         }
+        shared_tls::guard_change(write, object, old);
         let decoded = entries(object).map(|(list, key, value)| {
             let text = value.text();
             let bytes =

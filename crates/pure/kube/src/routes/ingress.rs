@@ -137,7 +137,11 @@ fn compile(
 
     let first_host = paths.first().map(|(host, ..)| host.clone());
     let of_first_host = Vec::from_iter(paths.iter().filter(|(host, ..)| Some(host) == first_host.as_ref()).cloned());
-    for alias in annotated.aliases.iter().filter(|alias| !hosts.contains(*alias)) {
+    let aliases = BTreeSet::from_iter(annotated.aliases.iter().filter(|alias| !hosts.contains(*alias)));
+    if aliases.len().saturating_mul(of_first_host.len()) > MAX_ROUTERS {
+        return Err(spec.invalid(format!("server-alias makes more than {MAX_ROUTERS} routers: split the object")));
+    }
+    for alias in aliases {
         paths.extend(
             of_first_host.iter().cloned().map(|(_, path, backend, field)| (alias.clone(), path, backend, field)),
         );
@@ -164,7 +168,7 @@ fn compile(
         route.path = path;
         route.backends.push(share(ingress.namespace(), &backend["service"]));
         if annotated.passes_tls {
-            pass_tls(ingress, &host, &mut route, &mut set).map_err(|why| field.invalid(why))?;
+            pass_tls(ingress, &host, annotated, &mut route, &mut set).map_err(|why| field.invalid(why))?;
         }
         budget.admit(&route).map_err(|why| field.invalid(why))?;
         set.routes.push(route);
@@ -189,14 +193,23 @@ fn www_redirect(host: &str, all_hosts: &BTreeSet<String>, annotated: &Annotated)
 }
 
 /// Hands the host's TLS connections to the route's backend, and leaves the route only plain HTTP.
-fn pass_tls(ingress: &Value, host: &str, route: &mut HostRoute, set: &mut RouteSet) -> Result<(), &'static str> {
+fn pass_tls(
+    ingress: &Value,
+    host: &str,
+    annotated: &Annotated,
+    route: &mut HostRoute,
+    set: &mut RouteSet,
+) -> Result<(), &'static str> {
     let backend = &route.backends[0].backend;
     if host == "*" || set.called.insert(host.to_owned(), backend.clone()).is_some_and(|other| other != *backend) {
         return Err("ssl-passthrough needs a host with one backend, because the proxy sees no path");
     }
     let name = format!("{}_{}_{host}", ingress.namespace(), ingress.name()).replace('.', "~");
     let rule = format!("HostSNI(`{host}`)");
-    for (option, value) in [("rule", &*rule), ("entrypoints", "https"), ("tls.passthrough", "true"), ("service", &name)]
+    let entry_points =
+        if annotated.entry_points.is_empty() { "https".to_owned() } else { annotated.entry_points.join(",") };
+    for (option, value) in
+        [("rule", &*rule), ("entrypoints", &entry_points), ("tls.passthrough", "true"), ("service", &name)]
     {
         set.definitions.insert(format!("tcp.routers.{name}.{option}"), value.to_owned());
     }

@@ -1,6 +1,7 @@
 //! Traefik's kinds. Each object becomes the options that Traefik's labels would have, which the proxy reads already.
 
 mod definitions;
+mod forward_auth;
 mod kind;
 mod middlewares;
 mod routers;
@@ -9,6 +10,7 @@ mod services;
 mod tests;
 mod tls;
 
+pub(crate) use self::forward_auth::recompile_callers;
 pub(super) use self::kind::warn_of_missing;
 pub(crate) use self::middlewares::{MIDDLEWARES, TCP_MIDDLEWARES};
 pub(crate) use self::routers::{INGRESS_ROUTES, TCP_ROUTES};

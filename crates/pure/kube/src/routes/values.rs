@@ -12,6 +12,8 @@ const MAX_ITEMS: usize = 64;
 /// Limit of the routers that one object becomes: its paths, times their hosts and ports.
 pub(super) const MAX_ROUTERS: usize = 2000;
 const MAX_PATH_BYTES: usize = 1024;
+/// Limit of a key with all keys above it. Each field below it has a copy of them.
+const MAX_KEY_BYTES: usize = 512;
 
 /// A value with its path in the object, for errors.
 #[derive(Clone)]
@@ -51,6 +53,9 @@ impl<'a> Field<'a> {
         let Some(members) = self.value.as_object() else { return Ok(Vec::new()) };
         if members.len() > MAX_ITEMS {
             return Err(self.invalid(format!("must have at most {MAX_ITEMS} entries")));
+        }
+        if members.keys().any(|name| self.path.len() + name.len() > MAX_KEY_BYTES) {
+            return Err(self.invalid(format!("a key with those above it must have at most {MAX_KEY_BYTES} bytes")));
         }
         Ok(members.keys().map(|name| (name.as_str(), self.get(name))).collect())
     }

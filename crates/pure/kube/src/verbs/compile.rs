@@ -12,6 +12,7 @@ use super::stored_form::{keep, remove_computed};
 use crate::fields::{COMMON, Table};
 use crate::json::Json;
 use crate::kind::Kind;
+use crate::routes::traefik;
 use crate::write::{FollowUp, Write};
 use crate::{custom, meta, quotas, registry, workloads};
 
@@ -58,6 +59,9 @@ pub(super) fn store(
         return Ok(object);
     }
     owners::watch(write, &object, old.as_ref());
+    if old.is_none() && resource.plural == "namespaces" {
+        traefik::recompile_callers(write, object.name());
+    }
     if !workloads::has_let_go(write, &object) {
         kind.write(write, &mut object, old.as_ref())?;
     }

@@ -11,6 +11,7 @@ use super::request::{Outcome, Request};
 use super::{compile, dependents, update};
 use crate::json::Json;
 use crate::kind::Kind;
+use crate::shared_tls;
 use crate::workloads::pods;
 use crate::write::Write;
 use crate::{budgets, meta, names, namespaces, read, storage};
@@ -77,6 +78,7 @@ fn cascade(write: &Write<'_>, options: &Value) -> Result<Option<Cascade>, Status
 
 fn carry_out(write: &mut Write<'_>, kind: &dyn Kind, live: &Value, options: &Value) -> Result<(), Status> {
     let name = write.name.clone();
+    shared_tls::guard(write, &name);
     if name.resource == "namespaces" && namespaces::PERMANENT.contains(&live.name()) {
         return Err(write.forbidden("this namespace may not be deleted"));
     }

@@ -12,6 +12,7 @@ use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
 use crate::routes::values::Field;
+use crate::shared_tls;
 use crate::write::Write;
 
 const OWN_ISSUERS: &str = "skep runs no external issuers; name an Issuer or a ClusterIssuer";
@@ -57,6 +58,8 @@ impl Kind for Certificates {
             request.is_approved = same.spec.is_approved;
         } else {
             claim_secret(write, object)?;
+            let secret = ObjectName::new("secrets", object.namespace(), object["spec"]["secretName"].text());
+            shared_tls::guard(write, &secret);
             // The issuer may come or change later, so the leader checks this again.
             if view.get::<CertificateIssuer>(&wish.issuer).is_some_and(|issuer| is_for_admins(issuer.name, issuer.spec))
             {

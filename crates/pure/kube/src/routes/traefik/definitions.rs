@@ -26,12 +26,17 @@ impl<'a> Definitions<'a> {
     }
 
     pub(super) fn finish(self) -> Result<RouteSet, Status> {
+        self.check_size()?;
+        Ok(self.set)
+    }
+
+    fn check_size(&self) -> Result<(), Status> {
         if self.bytes > MAX_BYTES {
             return Err(self
                 .write
                 .invalid("spec", format!("the object makes more than {} KiB of options: split it", MAX_BYTES >> 10)));
         }
-        Ok(self.set)
+        Ok(())
     }
 
     pub(super) fn namespace(&self) -> &'a str {
@@ -64,13 +69,14 @@ impl<'a> Definitions<'a> {
     /// Takes over the named members of a struct, with all below them. The proxy's reader checks their values.
     pub(super) fn copy(&mut self, section: &str, from: &Field<'_>, names: &[&str]) -> Result<(), Status> {
         for name in names {
+            self.check_size()?;
             let field = from.get(name);
             match field.value {
                 // The proxy would take it for the switch of the whole section.
                 _ if name.is_empty() => return Err(from.invalid("must not have an empty key")),
                 Value::Null => {}
-                Value::Object(members) => {
-                    let names = Vec::from_iter(members.keys().map(String::as_str));
+                Value::Object(_) => {
+                    let names = Vec::from_iter(field.members()?.into_iter().map(|(name, _)| name));
                     self.copy(&format!("{section}.{name}"), &field, &names)?;
                 }
                 Value::Array(_) => {

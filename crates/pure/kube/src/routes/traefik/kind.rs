@@ -8,13 +8,15 @@ use skep_model::kubernetes::ObjectName;
 use skep_model::route_set::{RouteFilter, RouteSet};
 use skep_routes::OBJECT_PROVIDER;
 use skep_routes::settings::DEFAULT;
-use skep_store::View;
 
 use super::definitions::{Definitions, public_name};
+use super::forward_auth;
+use crate::documents::names_of;
 use crate::fields::Fields;
 use crate::kind::Kind;
 use crate::routes::values::Field;
 use crate::routes::{admission, classes, gateway};
+use crate::shared_tls::{self, is_global};
 use crate::write::Write;
 
 pub(crate) struct TraefikKind {
@@ -22,15 +24,6 @@ pub(crate) struct TraefikKind {
     pub(super) fields: Fields,
     /// Compiles the spec.
     pub(super) define: fn(&mut Definitions<'_>, &Field<'_>) -> Result<(), Status>,
-}
-
-/// Whether the object applies to the routes of all namespaces without their naming it.
-fn is_global(name: &ObjectName) -> bool {
-    name.name == DEFAULT && ["tlsoptions", "tlsstores"].contains(&name.resource.as_str())
-}
-
-fn names_of(view: &View, plural: &str) -> Vec<ObjectName> {
-    view.documents(plural, None).iter().filter_map(|stored| ObjectName::parse(stored.name)).collect()
 }
 
 impl TraefikKind {
@@ -41,6 +34,7 @@ impl TraefikKind {
         let warnings = skep_routes::check_definitions(&set).map_err(|why| write.invalid("spec", why))?;
         warnings.into_iter().for_each(|text| write.warn(text));
         warn_of_missing(write, &set);
+        forward_auth::warn_of_outside_server(write, object, &set);
         Ok(set)
     }
 }
@@ -56,6 +50,7 @@ impl Kind for TraefikKind {
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         admission::guard(write, object, old);
+        shared_tls::guard_change(write, object, old);
         admission::refuse_annotations(write, object)?;
         if self.plural.starts_with("ingressroute") {
             return classes::store_if_served(write, object, &|write| self.compile(write, object));
@@ -76,9 +71,7 @@ impl Kind for TraefikKind {
     }
 
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        if is_global(&write.name) {
-            write.needs_admin("a change to the routes of other namespaces");
-        }
+        shared_tls::guard(write, &write.name.clone());
         admission::guard_removal(write);
         Ok(())
     }

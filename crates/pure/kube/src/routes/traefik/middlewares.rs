@@ -1,14 +1,13 @@
 //! Middleware and MiddlewareTCP.
 
 use skep_kubeapi::Status;
-use skep_model::route_set::{RouteBackend, SecretFile, service_of_host};
+use skep_model::route_set::SecretFile;
 
 use super::definitions::Definitions;
+use super::forward_auth::call_server;
 use super::kind::TraefikKind;
 use super::services;
 use crate::fields::{Fields, Use};
-use crate::namespaces;
-use crate::routes::annotations::server_in;
 use crate::routes::values::Field;
 
 const TYPES: Fields = &[
@@ -75,21 +74,4 @@ fn define(definitions: &mut Definitions<'_>, spec: &Field<'_>, protocol: &str) -
     };
     let names = options.members()?.into_iter().map(|(name, _)| name).filter(|name| Some(*name) != translated);
     definitions.copy(&section, &options, &Vec::from_iter(names))
-}
-
-/// Notes the Service that a URL names, if it does. A short name is read as a pod beside the object would read it.
-fn call_server(definitions: &mut Definitions<'_>, url: &str) {
-    let Some((host, port)) = server_in(url) else { return };
-    let is_namespace = |name: &str| namespaces::names(definitions.write.view).iter().any(|known| known == name);
-    let service = match host.split_once('.') {
-        None if !host.starts_with('[') => Some(format!("{}/{host}", definitions.namespace())),
-        Some((name, namespace)) if is_namespace(namespace) => Some(format!("{namespace}/{name}")),
-        _ => service_of_host(host),
-    };
-    if let Some(service) = service {
-        definitions
-            .set
-            .called
-            .insert(host.to_owned(), RouteBackend { service, port: port.to_owned(), ..RouteBackend::default() });
-    }
 }

@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;
+use skep_model::route_set::RouteSet;
 
 use crate::routes::tests::{ingress, reach};
 use crate::testing::Cluster;
@@ -104,4 +105,58 @@ fn a_route_keeps_tls_when_an_apply_drops_its_last_option() {
         put(&mut cluster, "IngressRoute", "a", &spec).unwrap();
         assert_eq!(reach(&cluster, "a.test/"), "none", "{tls}");
     }
+}
+
+#[test]
+fn passthrough_stays_on_the_named_entry_points() {
+    let mut cluster = Cluster::new();
+    let annotations = json!({
+        "nginx.ingress.kubernetes.io/ssl-passthrough": "true",
+        "traefik.ingress.kubernetes.io/router.entrypoints": "internal",
+    });
+    cluster.apply(&ingress("a", annotations, &["a.test Prefix /"])).unwrap();
+    let set = cluster.view().get::<RouteSet>("ingresses/default/a").unwrap().spec;
+    assert_eq!(set.definitions["tcp.routers.default_a_a~test.entrypoints"], "internal");
+}
+
+#[test]
+fn aliases_and_keys_are_limited_before_they_are_copied() {
+    let mut cluster = Cluster::new();
+    let aliases = Vec::from_iter((0..1001).map(|number| format!("a{number}.test"))).join(",");
+    let annotations = json!({"nginx.ingress.kubernetes.io/server-alias": aliases});
+    let refusal = cluster.apply(&ingress("a", annotations, &["a.test Prefix /", "a.test Prefix /b"])).unwrap_err();
+    assert!(refusal.message().contains("server-alias makes"), "{refusal}");
+    let spec = format!("headers: {{customRequestHeaders: {{{}: [a]}}}}", "k".repeat(600));
+    assert!(put(&mut cluster, "Middleware", "a", &spec).unwrap_err().message().contains("at most 512 bytes"));
+}
+
+#[test]
+fn only_an_admin_changes_what_the_tls_of_all_routes_depends_on() {
+    let mut cluster = Cluster::new();
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: ca, namespace: edge}, data: {ca.crt: eA==}}";
+    cluster.apply("{apiVersion: v1, kind: Namespace, metadata: {name: edge}}").unwrap();
+    cluster.apply(secret).unwrap();
+    let spec = "clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}";
+    put(&mut cluster, "TLSOption", "default, namespace: edge", spec).unwrap();
+    cluster.act_as("operator:edge");
+    cluster.apply(secret).unwrap();
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"});
+    for answer in [
+        cluster.apply(&secret.replace("eA==", "eQ==")),
+        cluster.patch("tlsoptions", "edge", "default", json!({"metadata": {"ownerReferences": [owner]}})),
+        cluster.delete("secrets", "edge", "ca"),
+        cluster.delete("namespaces", "", "edge"),
+    ] {
+        assert_eq!(answer.map_err(|status| status.code()), Err(403));
+    }
+}
+
+#[test]
+fn forward_auth_finds_a_namespace_that_comes_later() {
+    let mut cluster = Cluster::new();
+    put(&mut cluster, "Middleware", "a", "forwardAuth: {address: 'http://sso.test/'}").unwrap();
+    assert!(cluster.warnings.concat().contains("no namespace test"));
+    cluster.apply("{apiVersion: v1, kind: Namespace, metadata: {name: test}}").unwrap();
+    let set = cluster.view().get::<RouteSet>("middlewares/default/a").unwrap().spec;
+    assert_eq!(set.called["sso.test"].service, "test/sso");
 }
