@@ -40,7 +40,7 @@ impl Manager<'_> {
             api_version: resource.api_version(),
             subresource: self.subresource.to_owned(),
             time: self.time.to_owned(),
-            fields: ownable(fields),
+            fields: ownable(resource, fields),
         }
     }
 }
@@ -66,7 +66,7 @@ pub fn apply(
         owners.iter().for_each(|owner| owned.add(&owner.fields));
         // The metadata stays when its last owned field goes.
         owned.children.entry("f:metadata".to_owned()).or_default().is_member = true;
-        object = merge::prune(&Part::root(schema, &object), &ownable(earlier.fields.clone()), Some(&owned));
+        object = merge::prune(&Part::root(schema, &object), &ownable(resource, earlier.fields.clone()), Some(&owned));
     }
 
     let difference = compare(Some(&old), Some(&Part::root(schema, &object)));
@@ -167,7 +167,7 @@ fn is_unchanged(resource: &Resource, live: &Value, merged: &Value) -> bool {
     }
     defaults::apply(resource, &mut stored);
     let Difference { changed, removed } = changes(resource, Some(live), &stored);
-    ownable(changed).is_empty() && ownable(removed).is_empty()
+    ownable(resource, changed).is_empty() && ownable(resource, removed).is_empty()
 }
 
 /// kubectl parses the causes, so their wording is that of Kubernetes.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::field_set::FieldSet;
+use crate::catalog::Resource;
 
 /// Entries of updates beyond this number are joined, oldest first, as in Kubernetes.
 const MAX_UPDATERS: usize = 10;
@@ -117,9 +118,13 @@ fn join_oldest_updaters(sorted: &mut Vec<Owner>) {
 }
 
 /// Leaves out the fields that no client owns.
-pub(super) fn ownable(mut fields: FieldSet) -> FieldSet {
+pub(super) fn ownable(resource: &Resource, mut fields: FieldSet) -> FieldSet {
     fields.is_member = false;
-    fields.children.retain(|step, _| !matches!(step.as_str(), "f:apiVersion" | "f:kind" | "f:status"));
+    fields.children.retain(|step, _| !matches!(step.as_str(), "f:apiVersion" | "f:kind"));
+    // skep computes the status of a built-in kind.
+    if resource.custom.is_none() {
+        fields.children.remove("f:status");
+    }
     if let Some(mut metadata) = fields.children.remove("f:metadata") {
         metadata.is_member = false;
         for name in UNOWNED_METADATA {
