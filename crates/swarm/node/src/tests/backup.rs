@@ -95,7 +95,9 @@ async fn what_is_no_whole_backup_is_refused_and_changes_nothing() {
     }
     // A change of the first line is detected as well.
     let index = clear.windows(8).position(|window| window == b"\"index\":").unwrap() + 8;
-    refused(flip(index), none.clone(), "altered or damaged").await;
+    // A zero as the first of several digits would be no JSON.
+    let digits = clear[index..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    refused(flip(index + digits - 1), none.clone(), "altered or damaged").await;
     refused([clear.as_slice(), b"more"].concat(), none.clone(), "something follows its end").await;
     let newer = String::from_utf8_lossy(&clear[..line_end]).replace("\"skep_backup\":1", "\"skep_backup\":7");
     refused([newer.as_bytes(), &clear[line_end..]].concat(), none.clone(), "has format 7").await;
