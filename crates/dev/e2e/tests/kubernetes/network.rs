@@ -201,7 +201,7 @@ fn a_pod_has_one_address_and_the_hosts_network_reaches_it() {
         cluster.soon(&format!("kubectl exec {asker} -- {lookup}"), &of_web);
     }
     await_answers(&cluster, "home", &address, "node1");
-    let from_container = format!("timeout 1 wget -qO- http://{address} || echo closed");
+    let from_container = format!("timeout 5 wget -qO- http://{address} || echo closed");
     cluster.says(&format!("docker run --rm busybox sh -c '{from_container}'"), "closed");
 
     check_published_host_pod(&cluster, &pod);

@@ -9,7 +9,7 @@ use skep_model::network::GWBRIDGE_NETWORK_NAME;
 
 use super::Host;
 use crate::link::{Namespace, Route};
-use crate::nft::expr::SetRef;
+use crate::nft::expr::{SetRef, Verdict};
 use crate::nft::read::{ExprInfo, RuleInfo};
 use crate::nft::{Expr, Family, NftError, NftSocket};
 use crate::pod_gateway::LINK_PREFIX;
@@ -87,7 +87,20 @@ fn values_in_admins_rules(host: &Namespace) -> Result<BTreeSet<Vec<u8>>, NftErro
 /// Whether the rule is in one of the chains that skep or a former dockerd writes.
 fn is_of_engine(family: Family, rule: &RuleInfo) -> bool {
     let is_generated = ["SKEP-", "DOCKER", "FORWARD"].iter().any(|prefix| rule.chain.starts_with(prefix));
-    family == Family::Ip && is_generated && rule.chain != "DOCKER-USER"
+    family == Family::Ip && is_generated && rule.chain != "DOCKER-USER" && !is_admins_block(rule)
+}
+
+/// dockerd's only block in `FORWARD` is that from a bridge to itself, which names the bridge twice.
+fn is_admins_block(rule: &RuleInfo) -> bool {
+    let blocks = rule.expressions.iter().any(|expression| match expression {
+        ExprInfo::Other(name) => name == "target REJECT",
+        known => matches!(known, ExprInfo::Known(Expr::Verdict(Verdict::Drop) | Expr::Reject(_))),
+    });
+    let names_bridge = |expression: &&ExprInfo| match expression {
+        ExprInfo::Known(Expr::Cmp { value, .. }) => value.starts_with(GWBRIDGE_NETWORK_NAME.as_bytes()),
+        _ => false,
+    };
+    rule.chain == "FORWARD" && blocks && rule.expressions.iter().filter(names_bridge).count() < 2
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ fn source_ranges(write: &mut Write<'_>, object: &Value) -> Result<Option<Vec<Add
     for subnet in subnets {
         match subnet {
             IpNet::V4(subnet) => ranges.push(AddressRange { first: subnet.network(), last: subnet.broadcast() }),
-            IpNet::V6(_) => write.warn("a Service with source ranges refuses all IPv6 clients"),
+            IpNet::V6(_) => write.warn("source ranges refuse all IPv6 clients, except on a hostNetwork pod's own port"),
         }
     }
     Ok(Some(ranges))
