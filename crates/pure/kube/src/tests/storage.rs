@@ -341,3 +341,21 @@ fn a_second_writer_of_a_claim_needs_its_access_mode_or_an_annotation() {
         }
     }
 }
+
+#[test]
+fn a_pod_that_mounts_the_claims_of_two_replicas_moves_neither() {
+    let mut cluster = Cluster::new();
+    report_disks(&mut cluster);
+    start(&mut cluster, &set(2, "", ""));
+    report_disks(&mut cluster);
+    let before = places(&cluster, "db");
+    assert_ne!(record(&cluster, "data-db-0").home.node(), record(&cluster, "data-db-1").home.node());
+    let both = "containers: [{name: main, image: busybox,
+          volumeMounts: [{name: a, mountPath: /a}, {name: b, mountPath: /b}]}],
+        volumes: [{name: a, persistentVolumeClaim: {claimName: data-db-0, readOnly: true}},
+                  {name: b, persistentVolumeClaim: {claimName: data-db-1, readOnly: true}}]";
+    start(&mut cluster, &workload("look", 1, both));
+    (0..3).for_each(|_| report_disks(&mut cluster));
+    assert_eq!(places(&cluster, "db"), before);
+    assert_event(&cluster, "pods on different nodes use these claims");
+}
