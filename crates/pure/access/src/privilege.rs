@@ -285,7 +285,11 @@ impl<'a> Boundary<'a> {
             }
         }
         found.extend(sysctls.iter().map(|(key, value)| ContainerPrivilege::Sysctl { key, value }));
-        found.extend(capability_add.iter().map(|name| ContainerPrivilege::Capability(name)));
+        // A hardened pod drops all capabilities and adds a few back. Network policies rely on the lack of NET_RAW.
+        const HELD_ANYWAY: &str =
+            "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETGID SETUID SYS_CHROOT";
+        let is_further = |name: &&String| spec.workload.is_none() || HELD_ANYWAY.split(' ').all(|held| held != *name);
+        found.extend(capability_add.iter().filter(is_further).map(|name| ContainerPrivilege::Capability(name)));
         found.extend((*oom_score_adj < 0).then_some(ContainerPrivilege::OomScore(*oom_score_adj)));
         found.extend(ulimits.iter().filter(|limit| raises_priority(limit)).map(ContainerPrivilege::Ulimit));
         found.extend(privileges.iter().filter(|options| !is_default(options)).map(ContainerPrivilege::SecurityOptions));

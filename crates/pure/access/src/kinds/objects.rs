@@ -90,7 +90,11 @@ fn judge(operator: &Operator<'_>, write: &ObjectWrite) -> Verdict {
     if !write.privileges.is_empty() {
         return Err(format!("this needs the role admin: {}", write.privileges.join(", ")));
     }
-    if action.resource == "namespaces" && action.group.is_empty() {
+    // A service account has this right only by a ClusterRoleBinding.
+    if action.resource == "namespaces"
+        && action.group.is_empty()
+        && matches!(write.user, kubernetes::User::Person { .. })
+    {
         operator.has_stack(&action.name)?;
     }
     write.changes.iter().try_for_each(|change| match change {

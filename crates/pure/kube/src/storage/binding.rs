@@ -110,9 +110,9 @@ fn provisioning_class(write: &Write<'_>, claim: &Value) -> Result<Value, String>
     let named = claim["spec"]["volumeName"].text();
     if named.starts_with("pvc-") && write.document(VOLUMES, "", named).is_none() {
         return Err(format!(
-            "{named} was the volume of another claim: make this one again without spec.volumeName, and run \
-             `skep volume undo {}` first if it is to have the data of a deleted one",
-            volume_of(claim)
+            "{named} was the volume of another claim: leave out spec.volumeName. A claim with the name of a deleted \
+             one gets its data after `skep volume undo {}`",
+            volume_name(claim.namespace(), "NAME")
         ));
     }
     if !named.is_empty() {

@@ -88,3 +88,19 @@ spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}";
     assert_eq!(patch(json!({"status": status})).unwrap()["status"], status);
     assert_eq!(patch(json!({"metadata": {"annotations": null}})).unwrap_err().code(), 403);
 }
+
+#[test]
+fn a_controller_makes_namespaces_and_hardened_pods() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&MANIFEST.replace("RoleBinding", "ClusterRoleBinding").replace("view", "maker")).unwrap();
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: maker},
+        rules: [{apiGroups: ['', apps], resources: [namespaces, deployments], verbs: [create, patch]}]}";
+    cluster.apply(role).unwrap();
+    cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+    cluster.apply(&super::plain("Namespace", "", "tenant")).unwrap();
+    for (capability, refusal) in [("NET_RAW", Some(403)), ("NET_BIND_SERVICE", None)] {
+        let container = json!({"securityContext": {"capabilities": {"drop": ["ALL"], "add": [capability]}}});
+        let outcome = cluster.apply(&super::deployment("tenant", "web", container).to_string());
+        assert_eq!(outcome.err().map(|status| status.code()), refusal);
+    }
+}

@@ -59,7 +59,7 @@ pub(super) fn store(
         return Ok(object);
     }
     owners::watch(write, &object, old.as_ref());
-    if old.is_none() && resource.plural == "namespaces" {
+    if old.is_none() && resource.stored_as() == "namespaces" {
         traefik::recompile_callers(write, object.name());
     }
     if !workloads::has_let_go(write, &object) {

@@ -31,7 +31,7 @@ use crate::{Files, Result};
 /// Limit of a body that is held in memory.
 pub const MAX_BUFFER_BYTES: u64 = 1 << 20;
 
-/// Marks a password that a Secret has without a hash. Hexadecimal digits follow.
+/// Marks a password that a Secret has without a hash. `SALT$SHA256` follows, in hexadecimal digits.
 pub const PLAIN: &str = "{HEX}";
 
 pub enum Middleware {
