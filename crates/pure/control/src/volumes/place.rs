@@ -19,7 +19,7 @@ use super::markers::twins;
 use super::record::{Record, node_name, report, reports};
 use super::replicas::writing_replica;
 use super::search::silent_nodes;
-use super::uses::{Group, Uses, is_closed_to_pod, volumes_of};
+use super::uses::{Group, Uses, is_closed_to_pod, reason_to_stay_apart, volumes_of};
 use crate::fit::{fits_service, fits_statically, last_node};
 
 /// The nodes that a task's volumes allow.
@@ -69,6 +69,9 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let own: Vec<_> = volumes.iter().filter_map(|volume| Some((volume.name, home_of(volume.name)?))).collect();
     if let Some([(name, node), (other, other_node)]) = own.array_windows().find(|[a, b]| a.1 != b.1) {
         let (node, other_node) = (node_name(view, node), node_name(view, other_node));
+        if let Some(reason) = reason_to_stay_apart(&group) {
+            return Place::Nowhere(format!("{name} is on {node} and {other} on {other_node}, and {reason}"));
+        }
         return Place::Nowhere(format!(
             "the volume {name} is on {node}, and {other} has yet to join it from {other_node}"
         ));

@@ -329,3 +329,12 @@ pub fn users(view: &View) -> BTreeMap<String, Vec<User>> {
     let user = |used: &Use| User { service_id: used.service.id.clone(), slot: used.slot };
     uses.names().map(|name| (name.clone(), uses.of_volume(name).map(user).collect())).collect()
 }
+
+/// Pods on different nodes may be the copies of a database. A new pod that mounts the claims of both moves neither.
+pub(super) fn reason_to_stay_apart(group: &Group<'_>) -> Option<&'static str> {
+    let tasks = group.uses.iter().flat_map(|slot| &slot.tasks);
+    let pods =
+        tasks.filter(|task| task.identity().is_some() && task.is_live() && task.status.state == TaskState::Running);
+    let nodes = BTreeSet::from_iter(pods.map(|pod| &pod.node_id));
+    (nodes.len() > 1).then_some("pods on different nodes use these claims: mount each in a pod of its own")
+}

@@ -1,17 +1,14 @@
 //! Decides whether a group of volumes has to move, and to which node.
 
-use std::collections::BTreeSet;
-
 use skep_model::NodeId;
 use skep_model::node::Availability;
-use skep_model::task::TaskState;
 use skep_model::volume::MoveCause;
 use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
 use crate::volumes::record::{Record, is_ready, node_name, report, too_old};
-use crate::volumes::uses::{Group, can_keep};
+use crate::volumes::uses::{Group, can_keep, reason_to_stay_apart};
 
 pub(in crate::volumes) enum Verdict {
     /// The group is on one node, and may stay there.
@@ -42,10 +39,10 @@ pub(in crate::volumes) fn choose(
     if let Some(verdict) = leaving.iter().find_map(|volume| source_problem(view, volume)) {
         return verdict;
     }
-    if requested.is_none() && has_pods_on_several_nodes(group) {
-        return Verdict::Impossible(
-            "pods on different nodes use these claims: mount each in a pod of its own".to_owned(),
-        );
+    if requested.is_none()
+        && let Some(reason) = reason_to_stay_apart(group)
+    {
+        return Verdict::Impossible(reason.to_owned());
     }
     // The copying may begin before the nodes have answered. It stops no task until they have.
     let folders = Folders::of(view, group, None);
@@ -102,14 +99,6 @@ pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record
 pub(super) fn would_strand(view: &View, group: &Group<'_>, volumes: &[Record], to: &NodeId) -> bool {
     let is_paused = view.node(to).is_some_and(|node| node.spec.availability == Availability::Pause);
     is_paused && !group.slots().is_empty() && volumes.iter().all(|volume| volume.status.home.node() != Some(to))
-}
-
-/// Such pods may be the copies of a database. A new pod that mounts the claims of both must not bring them together.
-fn has_pods_on_several_nodes(group: &Group<'_>) -> bool {
-    let tasks = group.uses.iter().flat_map(|slot| &slot.tasks);
-    let pods =
-        tasks.filter(|task| task.identity().is_some() && task.is_live() && task.status.state == TaskState::Running);
-    BTreeSet::from_iter(pods.map(|pod| &pod.node_id)).len() > 1
 }
 
 /// Returns `None` if the volume's home can send it.
