@@ -62,7 +62,7 @@ async fn basic_authentication_takes_each_kind_of_hash_and_no_wrong_password() {
     }
     assert_eq!(sign_in("nobody:secret".to_owned()).await, 401, "another user's password does not count");
     assert_eq!(host.get("app").await.header("www-authenticate"), "Basic realm=\"traefik\"");
-    assert_eq!(task.request_count(), 4);
+    assert_eq!(task.request_count(), users.len());
 }
 
 #[tokio::test]
