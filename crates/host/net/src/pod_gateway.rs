@@ -102,7 +102,7 @@ impl PodGateway {
         }
         let changes = overlay.attach(&Endpoint { key: id.short(), namespace: &self.host, ifname: &name, address })?;
         leg::prepare(&self.host, &name)?;
-        // As the second address of its subnet, the gateway's is never chosen as a source.
+        // The gateway's address is the second of its subnet, so it is never chosen as a source.
         links.add_address(links.index(&name)?, overlay.with_prefix(pod_gateway(overlay.subnet())))?;
         Ok(changes)
     }

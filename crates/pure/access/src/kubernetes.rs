@@ -27,7 +27,7 @@ pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
     rules_of_subject(view, &user.name(), &user.groups(), role, namespace)
 }
 
-/// What a review of access asks about.
+/// The action or URL that a review of access asks about.
 pub enum Question<'a> {
     Action(Action),
     Url { verb: &'a str, path: &'a str },

@@ -200,7 +200,7 @@ pub(super) fn of_skep_role(view: &View, role: &Role, namespace: &str) -> Vec<Acc
     rules
 }
 
-/// Of all that charts add to `view`, skep's readers get only the reading of custom resources.
+/// skep's readers get only the reading of custom resources from the rules that charts add to `view`.
 fn of_readers(view: &View) -> Vec<AccessRule> {
     let mut rules = fixed("system:aggregate-to-view");
     rules.extend(in_own_groups(READ, &[RIGHTS, CLUSTER]));

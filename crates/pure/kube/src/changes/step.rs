@@ -1,4 +1,4 @@
-//! One entry of the Raft log, and what it did to the objects of each kind.
+//! A step is one entry of the Raft log, with what it did to the objects of each kind.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -45,7 +45,7 @@ pub(crate) fn of_capacity(write: &Write<'_>, capacity: &Value) -> Result<Vec<Gen
     Ok(resources)
 }
 
-/// What a pod reserves. Its init containers run one at a time, beside the sidecars.
+/// The resources that a pod reserves. Its init containers run one at a time, beside the sidecars.
 pub(super) fn of_pod(view: &View, pod: &Value) -> Vec<GenericResource> {
     let (sidecars, steps): (Vec<_>, Vec<_>) =
         pod["initContainers"].items().iter().partition(|container| container["restartPolicy"] == "Always");

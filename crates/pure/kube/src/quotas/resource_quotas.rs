@@ -21,7 +21,7 @@ const ONE: i64 = 1000;
 
 pub(crate) struct ResourceQuotas;
 
-/// What a key of `spec.hard` counts.
+/// The quantity that a key of `spec.hard` limits.
 enum Measure<'a> {
     Pods,
     /// `requests` or `limits`, and the resource.

@@ -99,7 +99,7 @@ pub(super) fn is_watched(view: &View, dependent: &ObjectName, uid: &str) -> bool
     view.get::<WatchedOwners>(&dependent.to_string()).is_some_and(|watched| watched.spec.by_uid.contains_key(uid))
 }
 
-/// What a deletion does to the object's dependents.
+/// The effect of a deletion on the object's dependents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cascade {
     /// They go after it.

@@ -1,4 +1,4 @@
-//! What the catalog knows about one version of a custom kind, apart from its schema.
+//! The catalog's entry for one version of a custom kind, without its schema.
 
 use serde::Deserialize;
 
