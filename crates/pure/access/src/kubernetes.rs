@@ -15,16 +15,40 @@ use skep_store::View;
 
 pub use self::roles::{AGGREGATE_TO, BUILT_IN_ROLES, rules_of_role};
 pub use self::rules::{Action, is_about_urls, rule_about_urls};
-pub use self::tokens::{account_of_token, pod_token, requested_token, secret_token, user_of_token};
+pub use self::tokens::{
+    API_AUDIENCES, account_of_token, for_audiences, pod_token, requested_token, secret_token, user_and_audiences,
+    user_of_token,
+};
 pub use self::user::User;
 
 /// Limit of the combinations of verb, group, resource and name that somebody who is no admin grants at once.
 const MAX_GRANTED_ACTIONS: usize = 10_000;
+/// Limits of an impersonated user.
+const MAX_USER_BYTES: usize = 512;
+const MAX_GROUPS: usize = 64;
 
 /// Returns the user's rules in a namespace, or with an empty one those for the whole cluster.
 pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
-    let role = if let User::Person { role, .. } = user { Some(role) } else { None };
-    rules_of_subject(view, &user.name(), &user.groups(), role, namespace)
+    rules_of_subject(view, &user.name(), &user.groups(), user.role_of_token(), namespace)
+}
+
+/// Returns the user that `kubectl --as` names. Only an admin may ask, so nobody gains a right by it.
+pub fn impersonate(view: &View, sender: &User, name: &str, groups: &[String]) -> Result<User, String> {
+    if role_in(view, sender, "") != Role::Admin {
+        return Err(format!("User {:?} cannot impersonate: it needs the role admin", sender.name()));
+    }
+    if !(1..=MAX_USER_BYTES).contains(&name.len()) || groups.len() > MAX_GROUPS {
+        return Err(format!("impersonate a user of 1 to {MAX_USER_BYTES} bytes, with at most {MAX_GROUPS} groups"));
+    }
+    let mut groups = match name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':')) {
+        Some((namespace, name)) if groups.is_empty() => {
+            User::Account { namespace: namespace.to_owned(), name: name.to_owned() }.groups()
+        }
+        _ => groups.to_vec(),
+    };
+    groups.retain(|group| group != user::AUTHENTICATED);
+    let role = view.get::<skep_model::access::Token>(name).map(|token| token.spec.role.clone());
+    Ok(User::Impersonated { name: name.to_owned(), groups, role })
 }
 
 /// The action or URL that a review of access asks about.

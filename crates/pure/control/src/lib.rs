@@ -22,6 +22,7 @@ mod faults;
 mod held;
 mod only_writer;
 mod plan;
+mod pod_quotas;
 mod reconcile_queue;
 mod tick;
 mod timers;

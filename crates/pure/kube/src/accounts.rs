@@ -23,6 +23,14 @@ const ACCOUNT_OF_TOKEN: &str = "kubernetes.io/service-account.name";
 
 pub(crate) struct ServiceAccounts;
 
+pub(crate) fn check_audience(audience: &str) -> Result<(), String> {
+    const MAX_BYTES: usize = 256;
+    if audience.len() > MAX_BYTES {
+        return Err(format!("the audience of a token has at most {MAX_BYTES} bytes"));
+    }
+    Ok(())
+}
+
 /// Gives a Secret of the [`TOKEN_TYPE`] the files that a pod of its account has.
 pub(crate) fn fill_token_secret(write: &Write<'_>, secret: &mut Value, old: Option<&Value>) -> Result<(), Status> {
     let metadata = &secret["metadata"];

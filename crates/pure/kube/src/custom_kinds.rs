@@ -1,19 +1,25 @@
 //! CustomResourceDefinitions and their objects. skep checks and stores them, and an operator gives them their meaning.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
-use skep_kubeapi::Status;
 use skep_kubeapi::custom::unchecked_rules;
+use skep_kubeapi::{Resource, Status, catalog};
 use skep_store::View;
 
 use crate::custom::{self, DEFINITIONS};
 use crate::fields::{ANY_FIELD, Fields, Use};
 use crate::json::Json;
-use crate::kind::Kind;
+use crate::kind::{Kind, Scope};
 use crate::write::Write;
+use crate::{meta, namespaces};
 
 const MAX_DEFINITIONS: usize = 500;
 /// Number of unchecked rules that the warnings name.
 const MAX_NAMED_RULES: usize = 20;
+/// The built-in kinds of these groups show a definition. Istio's do not: its chart `base` has them as templates, and
+/// Helm installs no template whose object exists.
+const DEFINED_GROUPS: [&str; 4] = ["cert-manager.io", "gateway.networking.k8s.io", "traefik.containo.us", "traefik.io"];
 
 pub(crate) struct Definitions;
 pub(crate) struct Objects;
@@ -34,6 +40,10 @@ impl Kind for Definitions {
     }
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        // The derived definition returns when this one is deleted, and kubectl tells them apart by their uids.
+        if old.is_some() && write.view.document(&write.name).is_none() {
+            object["metadata"]["uid"] = meta::uid(&write.random().to_string()).into();
+        }
         let (name, spec) = (object.name(), &object["spec"]);
         if old.is_some_and(|old| old["spec"] == *spec) {
             return Ok(());
@@ -90,6 +100,46 @@ impl Kind for Definitions {
         object["status"] = json!({"conditions": conditions, "acceptedNames": spec["names"], "storedVersions": stored});
         0
     }
+
+    fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
+        let mut kinds = BTreeMap::<_, Vec<_>>::new();
+        for resource in catalog::ALL.iter().filter(|resource| DEFINED_GROUPS.contains(&resource.group)) {
+            let name = format!("{}.{}", resource.plural, resource.group);
+            if resource.refusal.is_none() && scope.has("", &name) {
+                kinds.entry(name).or_default().push(resource);
+            }
+        }
+        let (created, index) = namespaces::origin(view, "");
+        let shown = kinds.iter().map(|(name, versions)| {
+            let mut object = meta::derived(DEFINITIONS, "", name, name, created, index);
+            object["metadata"]["generation"] = 1.into();
+            object["spec"] = built_in_spec(versions);
+            self.add_status(view, &mut object);
+            object
+        });
+        shown.collect()
+    }
+
+    fn stores_edits(&self) -> bool {
+        true
+    }
+
+    fn comes_back(&self, _object: &Value) -> bool {
+        true
+    }
+}
+
+/// Describes a kind by its versions, of which the first is stored.
+fn built_in_spec(versions: &[&Resource]) -> Value {
+    let Some(stored) = versions.first() else { return Value::Null };
+    let versions = Value::from_iter(versions.iter().map(|resource| {
+        let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+        json!({"name": resource.version, "served": true, "storage": resource == stored, "schema": schema})
+    }));
+    let (kind, singular) = (stored.kind, stored.kind.to_lowercase());
+    let names = json!({"kind": kind, "listKind": stored.list_kind(), "plural": stored.plural, "singular": singular});
+    let scope = if stored.is_namespaced { "Namespaced" } else { "Cluster" };
+    json!({"group": stored.group, "names": names, "scope": scope, "versions": versions})
 }
 
 impl Kind for Objects {

@@ -79,7 +79,9 @@ impl Kind for Namespaces {
             labels.retain(|key, value| key != "name" || *value != name);
         }
         if labels != earlier {
-            write.needs_admin("the labels of a namespace");
+            if write.kind_of_controller != Some(self.resource()) {
+                write.needs_admin("the labels of a namespace");
+            }
             // Gateways choose their routes by them, too.
             for plural in ["httproutes", "tcproutes"] {
                 for route in write.documents(plural, Some(&name)) {

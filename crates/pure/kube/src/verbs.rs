@@ -43,7 +43,11 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
     let everywhere =
         Action { namespace: String::new(), name: String::new(), subresource: String::new(), ..action.clone() };
-    let is_controller = resource.is_namespaced && authorize(view, &request.user, &everywhere).is_ok();
+    let is_controller = match resource.stored_as() {
+        // An operator's role also writes namespaces. Other users have come here by a ClusterRoleBinding.
+        "namespaces" => request.user.role_of_token().is_none() && request.subresource.is_empty(),
+        _ => resource.is_namespaced && authorize(view, &request.user, &everywhere).is_ok(),
+    };
     write.kind_of_controller = is_controller.then(|| resource.stored_as());
     let mut outcome = match (&request.verb, request.subresource.as_str()) {
         (Verb::Delete(options), "") => delete::delete(&mut write, kind, request, options)?,
@@ -64,7 +68,7 @@ pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let name = write.name.clone();
     compile::follow_up(&mut write)?;
     write.name = name;
-    crate::quotas::check(&mut write)?;
+    crate::quotas::check(&write)?;
     outcome.warnings = std::mem::take(&mut write.warnings);
     outcome.intent = write.into_intent(request.user.clone(), action)?;
     Ok(outcome)

@@ -62,8 +62,10 @@ pub fn from_stored(resource: &Resource, object: &mut Value) {
         ("status", "currentMetrics", "current", "currentCPUUtilizationPercentage"),
     ];
     for (part, list, measure, key) in places {
-        let percent =
-            take(object, part, list).and_then(|metrics| metrics[0]["resource"][measure]["averageUtilization"].as_i64());
+        let percent = take(object, part, list).and_then(|metrics| {
+            let cpu = metrics.as_array()?.iter().find(|metric| metric["resource"]["name"] == "cpu")?;
+            cpu["resource"][measure]["averageUtilization"].as_i64()
+        });
         if let Some(percent) = percent {
             object[part][key] = percent.into();
         }

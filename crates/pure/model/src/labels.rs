@@ -316,6 +316,7 @@ pub const ALL: &[Label] = &[
         "Bounds between which the number of tasks [follows the load](../howto/autoscaling.md)",
     ),
     by_user("skep.scale.cpu", Object::Service, "a number such as `0.5`", "Target of cores for each task"),
+    by_user("skep.scale.memory", Object::Service, "a size such as `512M`", "Target of memory for each task"),
     by_user(
         "skep.scale.requests",
         Object::Service,
@@ -332,7 +333,7 @@ pub const ALL: &[Label] = &[
         "skep.scale.warm-up",
         Object::Service,
         "0 s to 1 h; default: `30s`",
-        "Time after a task's start in which its CPU does not count",
+        "Time after a task's start in which its CPU and memory do not count",
     ),
     by_user(
         "skep.scale.ignore",

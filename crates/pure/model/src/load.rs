@@ -16,6 +16,9 @@ pub const READING_PERIOD: Duration = Duration::from_secs(2);
 pub struct Meter {
     /// The host reports the CPU of the tasks that have run for this long.
     pub cpu_after: Option<Duration>,
+    /// It also reports the memory of those tasks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reads_memory: bool,
     /// The proxy counts the service's requests.
     pub counts_requests: bool,
     /// The proxy holds requests while there is no task, and asks for one.
@@ -44,6 +47,7 @@ pub enum LoadReport {
 #[serde(default)]
 pub struct Reading {
     pub cores: BTreeMap<TaskId, f64>,
+    pub memory_bytes: BTreeMap<TaskId, u64>,
     pub requests: BTreeMap<ServiceId, RequestLoad>,
 }
 

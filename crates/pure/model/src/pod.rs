@@ -84,6 +84,15 @@ impl TaskSpec {
 
     /// The sum of all containers' reservations. A Kubernetes pod's init containers run only beside its sidecars.
     pub fn reserved(&self) -> Resources {
+        self.total(|requirements| requirements.reservations)
+    }
+
+    /// The sum of the limits that its containers have, counted like [`Self::reserved`].
+    pub fn limited(&self) -> Resources {
+        self.total(|requirements| requirements.limits)
+    }
+
+    fn total(&self, part: fn(&ResourceRequirements) -> Option<Resources>) -> Resources {
         if self.pod.is_none() && self.resources.is_none() {
             return Resources::default();
         }
@@ -91,7 +100,7 @@ impl TaskSpec {
             let roles =
                 std::iter::once(ContainerRole::Main).chain(self.members().iter().map(|member| member.lifecycle.role));
             let counted = self.requirements().zip(roles).filter(move |(_, role)| is_counted(*role));
-            counted.filter_map(|(requirements, _)| requirements?.reservations)
+            counted.filter_map(move |(requirements, _)| part(requirements?))
         };
         let add = |sum, more| combine(sum, more, i64::saturating_add);
         if self.setup().is_none() {

@@ -136,6 +136,8 @@ pub enum ValueSource {
     Labels(Option<String>),
     Annotations(Option<String>),
     Token,
+    /// A token for this audience. The API does not accept it.
+    TokenFor(String),
 }
 
 /// A volume that is made for one task, and removed with it.
@@ -208,6 +210,8 @@ pub struct PodInput {
     pub annotations: Labels,
     /// Empty unless the pod mounts it.
     pub token: SecretBytes,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tokens_by_audience: BTreeMap<String, SecretBytes>,
     pub node_name: String,
     pub node_address: String,
     pub node_milli_cpus: u64,
@@ -275,6 +279,13 @@ impl PodSetup {
 
     pub fn has_token(&self) -> bool {
         self.projections().any(|projection| matches!(projection, Projection::File { source: ValueSource::Token, .. }))
+    }
+
+    pub fn token_audiences(&self) -> impl Iterator<Item = &String> {
+        self.projections().filter_map(|projection| match projection {
+            Projection::File { source: ValueSource::TokenFor(audience), .. } => Some(audience),
+            _ => None,
+        })
     }
 
     pub fn has_disk_limits(&self) -> bool {

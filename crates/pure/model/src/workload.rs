@@ -256,6 +256,22 @@ pub struct WatchedOwners {
     pub by_uid: BTreeMap<String, ObjectName>,
 }
 
+/// The limits of a ResourceQuota on the sums of its namespace's pods. The resource is named like the quota's document.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodQuota {
+    pub namespace: String,
+    pub limits: Vec<(PodMeasure, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PodMeasure {
+    Pods,
+    RequestedMilliCpus,
+    RequestedBytes,
+    LimitOfMilliCpus,
+    LimitOfBytes,
+}
+
 /// The templates that a workload has had, the present one last. The resource is named like the workload's document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateHistory {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
-use skep_access::kubernetes::{Action, User, authorize, user_of_token};
+use skep_access::kubernetes::{Action, User, authorize, impersonate, user_of_token};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_model::access::Role;
@@ -47,19 +47,29 @@ impl Client {
             user_of_token(view, token, now()).ok_or_else(|| Status::new(401, "Unauthorized", "Unauthorized"))?;
         let label = match &user {
             User::Person { name, .. } => format!("token {name}"),
-            User::Account { .. } => user.name(),
+            User::Account { .. } | User::Impersonated { .. } => user.name(),
         };
         let ticket = face.quota.admit(&label, user.caller().role == Role::Admin).map_err(status_of)?;
+        let user = acting_user(view, user, headers)?;
         Ok(Self { user, ticket, label, peer, token: token.to_owned(), expires_at })
     }
 
     /// The author of lines in the audit log.
     pub(super) fn who(&self) -> String {
-        format!("{} ({})", self.label, self.peer)
+        match &self.user {
+            User::Impersonated { name, .. } => format!("{} as {name:?} ({})", self.label, self.peer),
+            _ => format!("{} ({})", self.label, self.peer),
+        }
     }
 
     pub(super) fn is_current(&self, view: &View) -> bool {
-        user_of_token(view, &self.token, now()).is_some_and(|(user, _)| user == self.user)
+        let Some((sender, _)) = user_of_token(view, &self.token, now()) else { return false };
+        match &self.user {
+            User::Impersonated { name, groups, .. } => {
+                impersonate(view, &sender, name, groups).as_ref() == Ok(&self.user)
+            }
+            user => *user == sender,
+        }
     }
 
     pub(super) fn limit_audit_rate(&self, line: &str) -> Result<()> {
@@ -87,4 +97,16 @@ impl Client {
         };
         face.closed.clone().run_until_cancelled_owned(lapsed).map(drop).boxed()
     }
+}
+
+/// Returns the user that the headers of `kubectl --as` name, or else the sender. No rule looks at a uid or an extra.
+fn acting_user(view: &View, sender: User, headers: &HeaderMap) -> Result<User> {
+    if !headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
+        return Ok(sender);
+    }
+    let values = |name: &str| {
+        Vec::from_iter(headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()))
+    };
+    let name = values("impersonate-user").into_iter().next().unwrap_or_default();
+    impersonate(view, &sender, &name, &values("impersonate-group")).map_err(|why| Status::new(403, "Forbidden", why))
 }

@@ -60,10 +60,6 @@ pub(super) async fn answer(
             Err(wrong_method())
         };
     };
-    if request.headers().keys().any(|name| name.as_str().starts_with("impersonate-")) {
-        let text = "skep does not impersonate: use a token from `skep kubeconfig --role` or `kubectl create token`";
-        return Err(Status::new(403, "Forbidden", text));
-    }
     authorize(&view, &client.user, &target.action()).map_err(|reason| {
         tracing::info!(reason = format!("{reason:.1000}"), "request refused");
         Status::forbidden(target.resource, &target.name, &reason)

@@ -74,6 +74,18 @@ impl Engine {
         (!time.is_zero()).then_some(time)
     }
 
+    /// Returns [`StatsSample::working_set`] of a running container, without reading a whole sample. Blocks.
+    pub fn working_set(&self, key: &str) -> Option<u64> {
+        let cgroup = self.cgroup(&*self.inspect(key).ok()?);
+        let (usage, cache) = if cgroup.is_v2() {
+            ("memory.current", "inactive_file")
+        } else {
+            ("memory.usage_in_bytes", "total_inactive_file")
+        };
+        let used = cgroup.number("memory", usage);
+        (used > 0).then(|| used.saturating_sub(cgroup.field("memory", "memory.stat", cache)))
+    }
+
     /// Returns one reading of each container that runs. Blocks.
     pub fn sample_all(&self) -> Vec<(Arc<ContainerRecord>, StatsSample)> {
         let running = self.list(ListOptions { all: false }).into_iter().filter(|record| record.state.pid > 0);

@@ -49,6 +49,14 @@ pub(crate) fn needing_its_format(view: &View, mut admitted: Admitted) -> Admitte
     if view.needs().workers < Format::RESOURCES && admitted.batch.changes.iter().any(switches_on) {
         admitted.batch = admitted.batch.needing_on_workers(Format::RESOURCES);
     }
+    let scales_by_memory = |change: &Change| match change {
+        Change::CreateService(service) => service.spec.labels.contains_key(scale::MEMORY_LABEL),
+        Change::SetServiceSpec { spec, .. } => spec.labels.contains_key(scale::MEMORY_LABEL),
+        _ => false,
+    };
+    if admitted.batch.changes.iter().any(scales_by_memory) {
+        admitted.batch = admitted.batch.needing_on_workers(Format::THIRD);
+    }
     admitted
 }
 

@@ -91,10 +91,7 @@ fn judge(operator: &Operator<'_>, write: &ObjectWrite) -> Verdict {
         return Err(format!("this needs the role admin: {}", write.privileges.join(", ")));
     }
     // A service account has this right only by a ClusterRoleBinding.
-    if action.resource == "namespaces"
-        && action.group.is_empty()
-        && matches!(write.user, kubernetes::User::Person { .. })
-    {
+    if action.resource == "namespaces" && action.group.is_empty() && write.user.role_of_token().is_some() {
         operator.has_stack(&action.name)?;
     }
     write.changes.iter().try_for_each(|change| match change {

@@ -3,6 +3,9 @@
 //! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. One from `kubectl create token` is
 //! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account. That of a Secret is
 //! `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and ends with the Secret.
+//!
+//! A token for named audiences is `skep-for.SIGNATURE.AUDIENCES.PREFIX.CLAIMS`. It has the claims of one of the others,
+//! but not its signature, so its receiver cannot make a token for the API from it.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -18,6 +21,10 @@ use super::user::User;
 const OF_POD: &str = "skep-pod";
 const OF_ACCOUNT: &str = "skep-account";
 const OF_SECRET: &str = "skep-secret";
+const FOR_AUDIENCES: &str = "skep-for";
+
+/// The names of the API as an audience. A token that names none is for these.
+pub const API_AUDIENCES: [&str; 2] = ["https://kubernetes.default.svc.cluster.local", "https://kubernetes.default.svc"];
 
 fn signer(view: &View, prefix: &str, claims: &str) -> Option<Hmac<Sha256>> {
     let AccountKey(key) = view.get::<AccountKey>(ONLY)?.spec;
@@ -54,6 +61,35 @@ pub fn secret_token(view: &View, secret: &ObjectName, uid: &str, account: &str) 
     sign(view, OF_SECRET, &format!("{uid}/{}/{}/{account}", secret.namespace, secret.name))
 }
 
+/// Turns a token of an account into one that is valid only for these audiences.
+pub fn for_audiences(view: &View, token: &str, audiences: &[String]) -> Option<String> {
+    let (prefix, claims) = verify(view, token)?;
+    let audiences = Vec::from_iter(audiences.iter().map(hex::encode)).join("-");
+    sign(view, FOR_AUDIENCES, &format!("{audiences}.{prefix}.{claims}"))
+}
+
+/// Returns the prefix and the claims of a token that the swarm has signed.
+fn verify<'a>(view: &View, token: &'a str) -> Option<(&'a str, &'a str)> {
+    let (prefix, rest) = token.split_once('.')?;
+    let (signature, claims) = rest.split_once('.')?;
+    signer(view, prefix, claims)?.verify_slice(&hex::decode(signature).ok()?).ok()?;
+    Some((prefix, claims))
+}
+
+/// Finds the holder of any valid token, and the audiences that it is for.
+pub fn user_and_audiences(view: &View, token: &str, now: Timestamp) -> Option<(User, Vec<String>)> {
+    match verify(view, token) {
+        Some((FOR_AUDIENCES, claims)) => account_and_audiences(view, claims, now),
+        _ => Some((user_of_token(view, token, now)?.0, API_AUDIENCES.map(str::to_owned).into())),
+    }
+}
+
+fn account_and_audiences(view: &View, claims: &str, now: Timestamp) -> Option<(User, Vec<String>)> {
+    let [audiences, prefix, claims] = Vec::from_iter(claims.splitn(3, '.'))[..] else { return None };
+    let audiences = audiences.split('-').filter_map(|name| String::from_utf8(hex::decode(name).ok()?).ok());
+    Some((account_of_claims(view, prefix, claims, now)?, audiences.collect()))
+}
+
 /// Finds the holder of any token that this API accepts, with the end of a person's token.
 pub fn user_of_token(view: &View, text: &str, now: Timestamp) -> Option<(User, Option<Timestamp>)> {
     match crate::token::find(view, text, now) {
@@ -62,11 +98,17 @@ pub fn user_of_token(view: &View, text: &str, now: Timestamp) -> Option<(User, O
     }
 }
 
-/// Returns `None` unless the token is valid now.
+/// Returns `None` unless the token is valid for the API now.
 pub fn account_of_token(view: &View, token: &str, now: Timestamp) -> Option<User> {
-    let (prefix, rest) = token.split_once('.')?;
-    let (signature, claims) = rest.split_once('.')?;
-    signer(view, prefix, claims)?.verify_slice(&hex::decode(signature).ok()?).ok()?;
+    let (prefix, claims) = verify(view, token)?;
+    if prefix != FOR_AUDIENCES {
+        return account_of_claims(view, prefix, claims, now);
+    }
+    let (account, audiences) = account_and_audiences(view, claims, now)?;
+    audiences.iter().any(|name| API_AUDIENCES.contains(&name.as_str())).then_some(account)
+}
+
+fn account_of_claims(view: &View, prefix: &str, claims: &str, now: Timestamp) -> Option<User> {
     let account =
         |namespace: &str, name: &str| User::Account { namespace: namespace.to_owned(), name: name.to_owned() };
     if prefix == OF_POD {

@@ -172,6 +172,9 @@ impl PodValues {
                 };
             }
             ValueSource::Token => return Ok(Some(input.token.0.clone())),
+            ValueSource::TokenFor(audience) => {
+                return Ok(input.tokens_by_audience.get(audience).map(|token| token.0.clone()));
+            }
             ValueSource::Text(text) => text.clone(),
             ValueSource::PodName => self.name.clone(),
             ValueSource::PodUid => self.uid.clone(),

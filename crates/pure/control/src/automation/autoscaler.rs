@@ -28,6 +28,7 @@ const MIN_SAMPLES: usize = 2;
 pub(super) struct Sample {
     pub(super) at: Timestamp,
     pub(super) cores: f64,
+    pub(super) memory_bytes: u64,
     pub(super) in_flight: f64,
     /// False if a host or a task is missing in the sums.
     pub(super) is_complete: bool,
@@ -115,8 +116,9 @@ impl Autoscaler {
     /// Returns the highest count that a target asks for, with the measurement.
     fn wish(&mut self, scale: &Scale, count: u64, window: Duration, now: Timestamp) -> (u64, String) {
         type Measure = fn(&Sample) -> f64;
-        let targets: [(Option<f64>, &str, Measure); 2] = [
+        let targets: [(Option<f64>, &str, Measure); 3] = [
             (scale.cpu, "cores", |sample| sample.cores),
+            (scale.memory.map(mebibytes), "MiB of memory", |sample| mebibytes(sample.memory_bytes)),
             (scale.requests, "requests in flight", |sample| sample.in_flight),
         ];
         let mut highest = (0, String::new());
@@ -135,9 +137,10 @@ impl Autoscaler {
             let wish = if (load / capacity - 1.0).abs() <= TOLERANCE { count } else { (load / target).ceil() as u64 };
             if wish >= highest.0 {
                 let time = in_words(window);
+                let shown = (target * 1000.0).round() / 1000.0;
                 highest = (
                     wish,
-                    format!("the load was {load:.2} {unit} over {time}, with a target of {target} for each task"),
+                    format!("the load was {load:.2} {unit} over {time}, with a target of {shown} for each task"),
                 );
             }
         }
@@ -158,4 +161,8 @@ impl Autoscaler {
         let before = self.step.1;
         (before + before.max(STEP)).max(count)
     }
+}
+
+fn mebibytes(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
 }

@@ -13,11 +13,13 @@ use skep_model::overview::{AutomationDetail, AutomationRow, DecisionRow, Schedul
 use skep_model::reference::shortened;
 use skep_model::resource::ONLY;
 use skep_model::service::Service;
+use skep_model::size::format_bytes;
 use skep_model::time::in_words;
 use skep_store::View;
 
 use super::commands::{commands_of, sentence};
 use crate::fit::{Relations, named_service};
+use crate::pod_quotas;
 use crate::routing::Routing;
 
 /// A tag that has moved this often before an image was old enough will probably always do so.
@@ -155,6 +157,7 @@ impl Subject<'_> {
         let rule = join([
             Some(format!("{} to {} tasks", scale.min, scale.max)),
             scale.cpu.map(|cores| format!("{cores} cores each")),
+            scale.memory.map(|bytes| format!("{} of memory each", format_bytes(bytes))),
             scale.requests.map(|requests| format!("{requests} requests each")),
         ]);
         let state = match self.view.scaled_count(self.service)? {
@@ -162,6 +165,9 @@ impl Subject<'_> {
             count => format!("{count} wanted"),
         };
         let obstacle = self.record.scaling.and_then(|scaling| scaling.obstacle).map(|obstacle| match obstacle {
+            Obstacle::AtMaximum if pod_quotas::room(self.view, self.service) == 0 => {
+                "The load needs more pods than the ResourceQuota of the namespace allows.".to_owned()
+            }
             Obstacle::AtMaximum => format!("The load needs more than the {} tasks that skep.scale allows.", scale.max),
             Obstacle::Unmeasured => "A host or a task reports no load, so the service is not scaled down.".to_owned(),
         });

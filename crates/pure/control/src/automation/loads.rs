@@ -17,6 +17,7 @@ use super::meters::Meters;
 use crate::ctx::{Ctx, Decision, Fault};
 use crate::faults::{Isolation, Part};
 use crate::plan::Plan;
+use crate::pod_quotas;
 use crate::stacks::is_rolling_out;
 
 /// Least time between two samples. Reports cause them, so the leader needs no timer.
@@ -70,6 +71,7 @@ impl Loads {
                 LoadReport::Reading(mut reading) => {
                     let is_sane = |load: f64| (0.0..=MAX_LOAD).contains(&load);
                     reading.cores.retain(|task, cores| view.task(task).is_some() && is_sane(*cores));
+                    reading.memory_bytes.retain(|task, _| view.task(task).is_some());
                     reading.requests.retain(|service, load| meters.0.contains_key(service) && is_sane(load.in_flight));
                     visited.extend(reading.requests.iter().filter(|(_, load)| load.was_used).map(|(id, _)| id.clone()));
                     self.take(node, reading, ctx.now);
@@ -129,9 +131,10 @@ impl Loads {
 
     fn scale(&mut self, plan: &mut Plan, service: &Service) {
         let (view, now) = (plan.view(), plan.now());
-        let (Some(scale), Some(count)) = (view.policy::<Scale>(&service.spec), view.scaled_count(service)) else {
+        let (Some(mut scale), Some(count)) = (view.policy::<Scale>(&service.spec), view.scaled_count(service)) else {
             return;
         };
+        scale.max = scale.max.min(count.saturating_add(pod_quotas::room(view, service)));
         let live = || view.tasks_of_service(&service.id).filter(|task| task.is_live());
         let serving = BTreeSet::from_iter(live().filter(|task| task.is_ready()).map(|task| task.slot));
         let update = service.update_status.as_ref().map(|update| update.state);
@@ -148,14 +151,19 @@ impl Loads {
     }
 
     fn sample(&self, view: &View, service: &Service, scale: &Scale, at: Timestamp) -> Sample {
-        let mut sample = Sample { at, cores: 0.0, in_flight: 0.0, is_complete: true };
+        let mut sample = Sample { at, cores: 0.0, memory_bytes: 0, in_flight: 0.0, is_complete: true };
         let reading = |node: &NodeId| self.readings.get(node).map(|(_, reading)| reading);
         // A task without a node has no load. Otherwise one that can never start would keep the count up.
         let placed = view.tasks_of_service(&service.id).filter(|task| task.is_live() && task.node_id.is_some());
-        for task in placed.filter(|_| scale.cpu.is_some()) {
-            match task.node_id.as_ref().and_then(reading).and_then(|reading| reading.cores.get(&task.id)) {
+        for task in placed {
+            let reading = task.node_id.as_ref().and_then(reading);
+            match reading.and_then(|reading| reading.cores.get(&task.id)) {
                 Some(cores) => sample.cores += cores,
-                None => sample.is_complete = false,
+                None => sample.is_complete &= scale.cpu.is_none(),
+            }
+            match reading.and_then(|reading| reading.memory_bytes.get(&task.id)) {
+                Some(bytes) => sample.memory_bytes = sample.memory_bytes.saturating_add(*bytes),
+                None => sample.is_complete &= scale.memory.is_none(),
             }
         }
         for node in view.nodes().filter(|node| scale.needs_proxy() && node.status.state != NodeState::Down) {

@@ -41,7 +41,8 @@ impl Meters {
 fn meter(view: &View, service: &Service) -> Option<Meter> {
     let mut meter = Meter::default();
     if let Some(scale) = view.policy::<Scale>(&service.spec) {
-        meter.cpu_after = scale.cpu.map(|_| scale.warm_up);
+        meter.cpu_after = scale.needs_usage().then_some(scale.warm_up);
+        meter.reads_memory = scale.memory.is_some();
         meter.counts_requests = scale.needs_proxy();
         meter.may_sleep = scale.may_sleep();
         meter.ignore = scale.ignore;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_access::kubernetes::pod_token;
+use skep_access::kubernetes::{for_audiences, pod_token};
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::data_set::{DataSet, ROOT_CA_KEY, ROOT_CA_NAME};
@@ -45,11 +45,16 @@ impl PodInputs {
 fn input(view: &View, node: &Node, task: &Task, setup: &PodSetup) -> PodInput {
     let edit = view.get::<PodEdit>(setup.uid.as_deref().unwrap_or(task.id.as_str())).map(|stored| stored.spec);
     let token = setup.has_token().then(|| pod_token(view, task)).flatten();
+    let token_for = |audience: &String| {
+        let token = for_audiences(view, &pod_token(view, task)?, std::slice::from_ref(audience))?;
+        Some((audience.clone(), SecretBytes(token.into_bytes())))
+    };
     PodInput {
         labels: view.pod_labels(task),
         annotations: edit.map_or(&setup.annotations, |edit| &edit.annotations).clone(),
         deadline: edit.and_then(|edit| edit.deadline),
         token: SecretBytes(token.map_or_else(Vec::new, String::into_bytes)),
+        tokens_by_audience: setup.token_audiences().filter_map(token_for).collect(),
         node_name: node.kubernetes_name(),
         node_address: node.status.vtep().map_or_else(String::new, |address| address.to_string()),
         node_milli_cpus: node.description.nano_cpus.unsigned_abs() / 1_000_000,

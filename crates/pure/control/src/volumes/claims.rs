@@ -14,12 +14,16 @@ pub(super) fn resolve(view: &View, template: &TaskSpec, mounts: Vec<HomedMount>)
     if template.claimed_volumes(None).next().is_none() {
         return mounts;
     }
-    let resolved = mounts.into_iter().filter_map(|mount| {
+    let resolved = mounts.into_iter().filter_map(|mut mount| {
         if split_volume_name(&mount.name).is_none() {
             return Some(mount);
         }
-        match &view.get::<VolumeClaim>(&mount.name)?.spec.backing {
-            Backing::Own { .. } => Some(mount),
+        let claim = view.get::<VolumeClaim>(&mount.name)?.spec;
+        match &claim.backing {
+            Backing::Own { .. } => {
+                mount.labels.extend(claim.labels.clone());
+                Some(mount)
+            }
             Backing::Folder { path, marker, .. } => Some(HomedMount::marker(marker.clone(), path)),
             Backing::Pending { .. } | Backing::Share { .. } => None,
         }

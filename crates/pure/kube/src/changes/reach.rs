@@ -11,6 +11,7 @@ use skep_model::ServiceId;
 use skep_model::data_set::DataSet;
 use skep_model::kubernetes::{Document, ObjectName, WriteCount};
 use skep_model::resource::{self, Owner};
+use skep_model::route_set::RouteSet;
 use skep_model::task::Task;
 use skep_model::workload::PodEdit;
 use skep_store::{Event, Object, View};
@@ -191,10 +192,16 @@ impl Search<'_> {
             "services" | "persistentvolumeclaims" | "endpoints" | "endpointslices" if self.is("events") => {
                 self.reach.is_everywhere = true
             }
+            _ if self.is("events") && self.is_part_of_routes(&object.to_string()) => self.reach.is_everywhere = true,
             _ if has_no_status(self.plural) || self.is(WORKLOADS) || self.is("pods nodes") => {}
             "secrets" if self.is(WITHOUT_TASKS) => {}
             _ => self.reach.is_everywhere = true,
         }
+    }
+
+    fn is_part_of_routes(&self, object: &str) -> bool {
+        let mut sets = self.views.iter().flat_map(|view| view.all::<RouteSet>());
+        sets.any(|set| set.name == object || set.spec.files.iter().any(|(_, secret)| secret == object))
     }
 
     fn service_with_tasks(&mut self, id: &ServiceId) {

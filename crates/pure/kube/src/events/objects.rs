@@ -1,4 +1,4 @@
-//! The events of workloads, claims and Services.
+//! The events of workloads, claims, Services and routes.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use serde_json::Value;
 use skep_model::automation::Feature;
 use skep_model::kubernetes::ObjectName;
 use skep_model::resource::Stored;
+use skep_model::route_set::RouteSet;
 use skep_model::service::Service;
 use skep_model::volume::Volume;
 use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
@@ -16,6 +17,7 @@ use super::subject::Subject;
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::network;
+use crate::routes::traefik::missing_parts;
 use crate::storage::CLAIMS;
 
 pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -25,7 +27,8 @@ pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
         let written = view.document(&name).filter(|_| scope.has_namespace(&name.namespace))?.meta;
         Some(Subject::stored(view, &name, written.version)?.warning(reason, written.updated_at, &message))
     });
-    let events = of_workloads.chain(of_claims).flatten().chain(of_services);
+    let of_routes = view.all::<RouteSet>().filter_map(|set| of_routes(view, scope, &set));
+    let events = of_workloads.chain(of_claims).chain(of_routes).flatten().chain(of_services);
     // The later event stays if two have the same text.
     BTreeMap::from_iter(events.map(|event| (event.name().to_owned(), event))).into_values().collect()
 }
@@ -97,4 +100,11 @@ fn of_claim(view: &View, scope: Scope<'_>, claim: &Stored<'_, VolumeClaim>) -> O
     events
         .extend(status.failure.iter().map(|failure| subject.warning("VolumeMoveFailed", failure.at, &failure.reason)));
     Some(events)
+}
+
+fn of_routes(view: &View, scope: Scope<'_>, set: &Stored<'_, RouteSet>) -> Option<Vec<Value>> {
+    let name = ObjectName::parse(set.name).filter(|name| scope.has(&name.namespace, &name.name))?;
+    let subject = Subject::stored(view, &name, set.meta.version)?;
+    let missing = missing_parts(view, set.spec);
+    Some(missing.iter().map(|text| subject.warning("RouteClosed", set.meta.updated_at, text)).collect())
 }

@@ -79,7 +79,6 @@ const VOLUME: Fields = &[
     ("name emptyDir configMap secret downwardAPI projected hostPath image persistentVolumeClaim nfs", Done),
     ("emptyDir.medium", Only(&["Memory"], "skep has no huge pages")),
     ("image.pullPolicy", NoEffect("the image is pulled if the node lacks it")),
-    ("projected.sources.serviceAccountToken.audience", Refused("only skep's API accepts a pod's token")),
     ("projected.sources.serviceAccountToken.expirationSeconds", NoEffect("the token ends with its pod")),
     ("projected.sources.clusterTrustBundle projected.sources.podCertificate", Refused("use a ConfigMap or Secret")),
     ("ephemeral.volumeClaimTemplate.metadata", NoEffect("the volume is a folder of the pod, without a claim")),

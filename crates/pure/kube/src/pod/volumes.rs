@@ -10,6 +10,7 @@ use skep_model::pod_setup::{
 use skep_model::task::{BindOptions, ContainerSpec, Mount, MountKind};
 
 use super::values::{absolute, data_in, downward, number};
+use crate::accounts::check_audience;
 use crate::json::Json;
 use crate::storage;
 use crate::write::Write;
@@ -104,7 +105,8 @@ impl Volumes<'_> {
     }
 
     fn file(&self, path: &str, source: ValueSource, mode: u32) -> Projection {
-        let is_for_group = matches!(source, ValueSource::Token) && self.pod["securityContext"]["fsGroup"].is_number();
+        let is_for_group = matches!(source, ValueSource::Token | ValueSource::TokenFor(_))
+            && self.pod["securityContext"]["fsGroup"].is_number();
         Projection::File { path: path.to_owned(), source, mode: if is_for_group { GROUP_MODE } else { mode } }
     }
 
@@ -177,7 +179,13 @@ impl Volumes<'_> {
                 let key = |item: &Value| ValueSource::Key { data: data.clone(), key: item["key"].text().to_owned() };
                 given["items"].items().iter().map(|item| file(item, key(item))).collect()
             }
-            (None, Some(token)) => Ok(vec![file(token, ValueSource::Token)?]),
+            (None, Some(token)) => {
+                let audience = token["audience"].text();
+                check_audience(audience)?;
+                let source =
+                    if audience.is_empty() { ValueSource::Token } else { ValueSource::TokenFor(audience.to_owned()) };
+                Ok(vec![file(token, source)?])
+            }
             (None, None) => {
                 let fact = |item: &Value| downward(&self.write.name.namespace, self.pod, &Value::Null, item);
                 source["downwardAPI"]["items"].items().iter().map(|item| file(item, fact(item)?)).collect()

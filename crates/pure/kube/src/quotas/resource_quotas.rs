@@ -1,9 +1,13 @@
-//! ResourceQuotas. They count what the objects ask for, and refuse a write that raises it too far.
+//! ResourceQuotas. They count what the objects ask for, and refuse a write that raises it too far. The leader
+//! holds back CronJobs and autoscalers by the [`PodQuota`] that each is compiled to.
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;
 use skep_kubeapi::{Status, catalog, quantity};
+use skep_model::automation::scale::Scale;
 use skep_model::kubernetes::ObjectName;
+use skep_model::service::ServiceSpec;
+use skep_model::workload::{PodMeasure, PodQuota};
 use skep_store::View;
 
 use super::limit_ranges::{RANGES, with_defaults};
@@ -48,6 +52,19 @@ impl<'a> Measure<'a> {
         })
     }
 
+    /// Returns the limit in the leader's terms, if it knows this measure.
+    fn for_leader(&self, hard: &Value) -> Option<(PodMeasure, u64)> {
+        let (measure, limit) = match self {
+            Self::Pods => (PodMeasure::Pods, quantity::units(hard)),
+            Self::Amount("requests", "cpu") => (PodMeasure::RequestedMilliCpus, quantity::millis(hard)),
+            Self::Amount("requests", "memory") => (PodMeasure::RequestedBytes, quantity::units(hard)),
+            Self::Amount("limits", "cpu") => (PodMeasure::LimitOfMilliCpus, quantity::millis(hard)),
+            Self::Amount("limits", "memory") => (PodMeasure::LimitOfBytes, quantity::units(hard)),
+            _ => return None,
+        };
+        Some((measure, u64::try_from(limit?).unwrap_or(0)))
+    }
+
     fn depends_on(&self, plural: &str) -> bool {
         match self {
             Self::Pods | Self::Amount(..) => pod_specs::pointer(plural).is_some(),
@@ -63,18 +80,20 @@ impl<'a> Measure<'a> {
             Some(write) => write.documents(plural, Some(namespace)),
             None => documents::list(view, plural, Some(namespace)),
         };
-        // Only the service has the defaults that the pods really got.
-        let template = |object: ObjectName| {
+        // Only the service has the defaults that the pods really got, and the bounds of an autoscaler.
+        let compiled = |object: ObjectName| {
             let written = write.and_then(|write| write.compiled(&names::service_name(&object)));
-            let spec = written.or_else(|| Some(&names::service_of(view, &object)?.spec))?;
-            spec.task.pod.as_ref()?.identity.as_ref()?.template.parse::<Value>().ok()
+            written.or_else(|| Some(&names::service_of(view, &object)?.spec))
         };
+        let template = |spec: &ServiceSpec| spec.task.pod.as_ref()?.identity.as_ref()?.template.parse::<Value>().ok();
         let sum = |plural: &str, of: &dyn Fn(&Value) -> i64| list(plural).iter().map(of).fold(0, i64::saturating_add);
         let of_pods = |of_one: &dyn Fn(&Value) -> i64| {
             let sums = POD_SPECS.iter().map(|(plural, _)| {
                 sum(plural, &|object| {
-                    let pod = template(ObjectName::new(plural, namespace, object.name())).unwrap_or_default();
-                    of_one(&pod["spec"]).saturating_mul(wanted_pods(view, plural, object))
+                    let spec = compiled(ObjectName::new(plural, namespace, object.name()));
+                    let pod = spec.and_then(template).unwrap_or_default();
+                    let least = spec.and_then(|spec| view.policy::<Scale>(spec)).map_or(0, |scale| scale.min as i64);
+                    of_one(&pod["spec"]).saturating_mul(wanted_pods(view, plural, object).max(least))
                 })
             });
             sums.chain(strays(view, namespace, list).iter().map(|template| of_one(&template["spec"])))
@@ -144,23 +163,7 @@ fn shown(millis: i64) -> String {
 }
 
 /// Refuses a complete write that takes a namespace further beyond a quota.
-pub(crate) fn check(write: &mut Write<'_>) -> Result<(), Status> {
-    const UNCHECKED: [&str; 2] = ["cronjobs", "horizontalpodautoscalers"];
-    let ObjectName { resource, namespace, .. } = &write.name;
-    let has = |plural: &str| write.view.document_count(plural, namespace) > 0;
-    let is_stored = write.objects.get(&write.name).is_some_and(Option::is_some);
-    let meets_quota = if resource == QUOTAS {
-        UNCHECKED.into_iter().any(has)
-    } else {
-        UNCHECKED.contains(&resource.as_str()) && has(QUOTAS)
-    };
-    if is_stored && meets_quota {
-        write.warn("a ResourceQuota counts the pods of CronJobs and autoscalers, but does not hold them back");
-    }
-    check_growth(write)
-}
-
-fn check_growth(write: &Write<'_>) -> Result<(), Status> {
+pub(crate) fn check(write: &Write<'_>) -> Result<(), Status> {
     let (view, namespace) = (write.view, Some(write.name.namespace.as_str()));
     let written = || write.objects.iter().filter_map(|(name, object)| Some((name, object.as_ref()?)));
     for quota in documents::list(view, QUOTAS, namespace) {
@@ -221,13 +224,22 @@ impl Kind for ResourceQuotas {
     }
 
     fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
-        match object["spec"]["hard"].text_map().keys().find(|key| Measure::parse(key).is_none()) {
-            Some(key) => Err(write.invalid(
-                format!("spec.hard[{key}]"),
-                "skep does not count this: use requests.NAME, limits.NAME or count/KIND",
-            )),
-            None => Ok(()),
+        let mut limits = Vec::new();
+        for (key, hard) in object["spec"]["hard"].as_object().into_iter().flatten() {
+            let Some(measure) = Measure::parse(key) else {
+                let why = "skep does not count this: use requests.NAME, limits.NAME or count/KIND";
+                return Err(write.invalid(format!("spec.hard[{key}]"), why));
+            };
+            match measure.for_leader(hard) {
+                Some(limit) => limits.push(limit),
+                None if measure.depends_on("pods") => {
+                    write.warn(format!("{key} does not hold back CronJobs and autoscalers: pods, cpu and memory do"))
+                }
+                None => {}
+            }
         }
+        write.put(&write.name.to_string(), PodQuota { namespace: object.namespace().to_owned(), limits });
+        Ok(())
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {

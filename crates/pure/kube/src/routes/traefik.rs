@@ -4,6 +4,7 @@ mod definitions;
 mod forward_auth;
 mod kind;
 mod middlewares;
+mod missing;
 mod routers;
 mod services;
 #[cfg(test)]
@@ -11,8 +12,9 @@ mod tests;
 mod tls;
 
 pub(crate) use self::forward_auth::recompile_callers;
-pub(super) use self::kind::warn_of_missing;
 pub(crate) use self::middlewares::{MIDDLEWARES, TCP_MIDDLEWARES};
+pub(crate) use self::missing::missing_parts;
+pub(super) use self::missing::warn_of_missing;
 pub(crate) use self::routers::{INGRESS_ROUTES, TCP_ROUTES};
 pub(crate) use self::services::{SERVICES, TRANSPORTS};
 pub(crate) use self::tls::{TLS_OPTIONS, TLS_STORES};

@@ -53,7 +53,10 @@ impl Kind for Claims {
         if old.is_none() && has_mode("ReadWriteMany") && matches!(backing, Backing::Own { .. }) {
             write.warn(format!("the claim {} has one copy, so all its pods run on one node", object.name()));
         }
-        write.put(&volume_of(object), VolumeClaim { backing, nodes, is_for_one_pod: has_mode("ReadWriteOncePod") });
+        write.put(
+            &volume_of(object),
+            VolumeClaim { backing, nodes, labels: Default::default(), is_for_one_pod: has_mode("ReadWriteOncePod") },
+        );
         Ok(())
     }
 

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::{
-    Action, Question, authorize, authorize_url, is_about_urls, is_allowed_to, requested_token, rules_of, user_of_token,
+    API_AUDIENCES, Action, Question, authorize, authorize_url, for_audiences, is_about_urls, is_allowed_to,
+    requested_token, rules_of, user_and_audiences,
 };
 use skep_kubeapi::Status;
 use skep_store::View;
 
 use super::request::{Request, Verb};
+use crate::accounts::check_audience;
 use crate::json::Json;
 use crate::{meta, rbac, read};
 
-/// Every token is for the API, under these names.
-const API_AUDIENCES: [&str; 2] = ["https://kubernetes.default.svc.cluster.local", "https://kubernetes.default.svc"];
+const MAX_AUDIENCES: usize = 8;
 const DEFAULT_TOKEN_SECONDS: u64 = 3600;
 const TOKEN_SECONDS: RangeInclusive<u64> = 600..=366 * 86_400;
 
@@ -67,43 +68,44 @@ fn is_allowed(view: &View, request: &Request, spec: &Value) -> bool {
 }
 
 fn review_token(view: &View, request: &Request, spec: &Value) -> Value {
+    let Some((user, mut audiences)) = user_and_audiences(view, spec["token"].text(), request.now) else {
+        return json!({"user": {}, "error": "invalid bearer token"});
+    };
     let asked = spec["audiences"].texts();
-    let audiences = Vec::from_iter(
-        API_AUDIENCES.into_iter().filter(|own| asked.is_empty() || asked.iter().any(|name| name == own)),
-    );
-    match user_of_token(view, spec["token"].text(), request.now) {
-        None => json!({"user": {}, "error": "invalid bearer token"}),
-        Some(_) if audiences.is_empty() => {
-            json!({"user": {}, "error": "the token is for the API, and not for these audiences"})
-        }
-        Some((user, _)) => {
-            let user = json!({"username": user.name(), "groups": user.groups()});
-            json!({"authenticated": true, "user": user, "audiences": audiences})
-        }
+    audiences.retain(|own| if asked.is_empty() { API_AUDIENCES.contains(&own.as_str()) } else { asked.contains(own) });
+    if audiences.is_empty() {
+        return json!({"user": {}, "error": "the token is for other audiences"});
     }
+    let user = json!({"username": user.name(), "groups": user.groups()});
+    json!({"authenticated": true, "user": user, "audiences": audiences})
 }
 
 fn token(view: &View, request: &Request, spec: &Value) -> Result<Value, Status> {
     let Request { resource, namespace, name, .. } = request;
     read::get(view, resource, namespace, name)?;
-    if spec["audiences"].items().iter().any(|name| !API_AUDIENCES.contains(&name.text()))
-        || spec["boundObjectRef"].is_object()
-    {
-        return Err(Status::bad_request(
-            "skep's tokens are for its API only: leave out spec.audiences and spec.boundObjectRef",
-        ));
+    if spec["boundObjectRef"].is_object() {
+        return Err(Status::bad_request("leave out spec.boundObjectRef, or use the token of a pod or of a Secret"));
     }
+    let audiences = spec["audiences"].texts();
+    if audiences.len() > MAX_AUDIENCES {
+        return Err(Status::bad_request(format!("a token has at most {MAX_AUDIENCES} audiences")));
+    }
+    audiences.iter().try_for_each(|audience| check_audience(audience)).map_err(Status::bad_request)?;
     let seconds = spec["expirationSeconds"].as_u64().unwrap_or(DEFAULT_TOKEN_SECONDS);
     if !TOKEN_SECONDS.contains(&seconds) {
         return Err(Status::bad_request("spec.expirationSeconds must be from 10 minutes to a year"));
     }
     let expires_at = request.now.plus(Duration::from_secs(seconds));
-    let token = requested_token(view, namespace, name, expires_at).ok_or_else(|| Status::not_found(resource, name))?;
+    let mut token = requested_token(view, namespace, name, expires_at);
+    if audiences.iter().any(|audience| !API_AUDIENCES.contains(&audience.as_str())) {
+        token = token.and_then(|token| for_audiences(view, &token, &audiences));
+    }
+    let token = token.ok_or_else(|| Status::not_found(resource, name))?;
     Ok(json!({
         "kind": "TokenRequest",
         "apiVersion": "authentication.k8s.io/v1",
         "metadata": {"name": name, "namespace": namespace},
-        "spec": {"audiences": [], "expirationSeconds": seconds},
+        "spec": {"audiences": audiences, "expirationSeconds": seconds},
         "status": {"token": token, "expirationTimestamp": meta::time(expires_at)},
     }))
 }

@@ -17,7 +17,7 @@ use crate::json::Json;
 use crate::kind::Kind;
 use crate::scale::{scale_of, set_replicas};
 use crate::write::Write;
-use crate::{custom, meta, namespaces, read};
+use crate::{custom, meta, namespaces, read, shared_tls};
 
 const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
@@ -27,10 +27,15 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
     let manager = Manager { name: &request.manager, subresource: &request.subresource, time: &time };
     let find = |write: &Write<'_>| read::get(write.view, resource, &write.name.namespace, &write.name.name);
 
+    // A chart may bring its own definition of a built-in kind, which takes the place of the derived one.
+    let find_own = |write: &Write<'_>| {
+        let gives_way = write.name.resource == custom::DEFINITIONS && write.view.document(&write.name).is_none();
+        if gives_way { None } else { find(write).ok() }
+    };
     let (mut wanted, live) = match &request.verb {
         Verb::Create(sent) => {
             let wanted = body::conform(write, request, resource, sent.clone())?;
-            if find(write).is_ok() {
+            if find_own(write).is_some() {
                 return Err(Status::already_exists(resource, wanted.name()));
             }
             (wanted, None)
@@ -39,7 +44,7 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
         Verb::Patch(PatchType::Apply, config) => {
             // The client owns what it has written, also an empty value, so the apply gets the body as it was sent.
             body::conform(write, request, resource, config.clone())?;
-            let (mut config, live) = (config.clone(), find(write).ok());
+            let (mut config, live) = (config.clone(), find_own(write));
             if live.is_none() && !request.subresource.is_empty() {
                 return Err(Status::not_found(resource, &request.name));
             }
@@ -154,6 +159,7 @@ fn check_owners(
     let action = Action { verb: "delete".to_owned(), ..request.action() };
     authorize(write.view, &request.user, &action)
         .map_err(|why| write.forbidden(format!("a change of ownerReferences needs the right to delete: {why}")))?;
+    shared_tls::guard(write, &write.name.clone());
     let mut rehearsal = Write::new(write.view, write.now, 0, write.name.clone());
     kind.remove(&mut rehearsal, live)?;
     write.privileges.append(&mut rehearsal.privileges);

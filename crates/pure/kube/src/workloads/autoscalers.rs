@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};
+use skep_model::Labels;
 use skep_model::automation::scale;
 use skep_model::automation::scale::Obstacle;
 use skep_model::kubernetes::ObjectName;
@@ -26,14 +27,14 @@ const PLURAL: &str = "horizontalpodautoscalers";
 /// The bounds of `skep.scale` and of its cooldown.
 const MAX_REPLICAS: u64 = 1000;
 const MIN_COOLDOWN_SECONDS: u64 = 4;
-const CPU_ONLY: &str = "scale by the resource cpu, or by requests with the annotation skep.scale.requests";
+const OWN_METRICS: &str = "scale by the resource cpu or memory, or by requests with the annotation skep.scale.requests";
 const OWN_STEPS: &str = "skep's autoscaler chooses its steps itself";
 
 const FIELDS: Fields = &[
     ("spec.scaleTargetRef spec.minReplicas spec.maxReplicas spec.metrics.resource.target", Done),
-    ("spec.metrics", Refused(CPU_ONLY)),
-    ("spec.metrics.type", Only(&["Resource"], CPU_ONLY)),
-    ("spec.metrics.resource.name", Only(&["cpu"], CPU_ONLY)),
+    ("spec.metrics", Refused(OWN_METRICS)),
+    ("spec.metrics.type", Only(&["Resource"], OWN_METRICS)),
+    ("spec.metrics.resource.name", Only(&["cpu", "memory"], OWN_METRICS)),
     ("spec.behavior", NoEffect(OWN_STEPS)),
     ("spec.behavior.scaleDown.stabilizationWindowSeconds", Done),
     ("spec.behavior.scaleDown.selectPolicy spec.behavior.scaleUp.selectPolicy", Only(&["Max", "Min"], OWN_STEPS)),
@@ -43,12 +44,7 @@ const COLUMNS: &[Column] = &[
         let target = &object["spec"]["scaleTargetRef"];
         format!("{}/{}", target["kind"].text(), target["name"].text()).into()
     }),
-    column("Targets", |object, _| {
-        let target = &object["spec"]["metrics"][0]["resource"]["target"];
-        let percent = target.get("averageUtilization").or(object["spec"].get("targetCPUUtilizationPercentage"));
-        let goal = percent.map_or_else(|| target["averageValue"].text().to_owned(), |percent| format!("{percent}%"));
-        format!("cpu: {goal}").into()
-    }),
+    column("Targets", |object, _| targets_cell(&object["spec"])),
     column("MinPods", |object, _| number(&object["spec"]["minReplicas"])),
     column("MaxPods", |object, _| number(&object["spec"]["maxReplicas"])),
     column("Replicas", |object, _| number(&object["status"]["currentReplicas"])),
@@ -106,6 +102,20 @@ impl Kind for Autoscalers {
     }
 }
 
+fn targets_cell(spec: &Value) -> Value {
+    if let Some(percent) = spec.get("targetCPUUtilizationPercentage") {
+        return format!("cpu: {percent}%").into();
+    }
+    let goals = spec["metrics"].items().iter().map(|metric| {
+        let (name, target) = (metric["resource"]["name"].text(), &metric["resource"]["target"]);
+        match target.get("averageUtilization") {
+            Some(percent) => format!("{name}: {percent}%"),
+            None => format!("{name}: {}", target["averageValue"].text()),
+        }
+    });
+    Vec::from_iter(goals).join(", ").into()
+}
+
 fn target_of(autoscaler: &Value) -> Option<ObjectName> {
     let target = &autoscaler["spec"]["scaleTargetRef"];
     let kind = target["kind"].text();
@@ -128,43 +138,71 @@ pub(super) fn apply(write: &mut Write<'_>, compiled: &mut ServiceSpec) {
     let spec = &autoscaler["spec"];
     let min = spec["minReplicas"].as_u64().unwrap_or(1).max(1);
     let max = spec["maxReplicas"].as_u64().unwrap_or(1).max(min);
-    let Some(millis) = target_millis(&autoscaler, &compiled.task) else {
+    let Targets { labels, unrequested } = Targets::of(&autoscaler, &compiled.task);
+    for resource in unrequested {
         write.warn(format!(
-            "the autoscaler {} only keeps its bounds, because the pods request no cpu",
+            "the autoscaler {} cannot follow {resource}, because the pods request none",
             autoscaler.name()
         ));
+    }
+    if labels.is_empty() {
         compiled.mode = Mode::Replicated { replicas: replicas.clamp(min, max) };
         return;
-    };
+    }
     compiled.labels.insert(scale::LABEL.to_owned(), format!("{min}..{max}"));
-    compiled.labels.insert(scale::CPU_LABEL.to_owned(), (millis as f64 / 1000.0).to_string());
+    compiled.labels.extend(labels);
     if let Some(seconds) = spec["behavior"]["scaleDown"]["stabilizationWindowSeconds"].as_u64() {
         compiled.labels.insert("skep.scale.cooldown".to_owned(), format!("{}s", seconds.max(MIN_COOLDOWN_SECONDS)));
     }
 }
 
-/// The thousandths of a core that each pod should use.
-fn target_millis(autoscaler: &Value, template: &TaskSpec) -> Option<i64> {
-    let lasting = template
-        .lifecycles()
-        .zip(template.requirements())
-        .filter(|(lifecycle, _)| lifecycle.role != ContainerRole::Init);
-    let requested: i64 =
-        lasting.filter_map(|(_, resources)| Some(resources?.reservations?.nano_cpus / 1_000_000)).sum();
-    let targets = autoscaler["spec"]["metrics"].items().iter().map(|metric| &metric["resource"]["target"]);
-    let millis = targets.filter_map(|target| match target["averageUtilization"].as_i64() {
-        Some(percent) => (requested > 0).then(|| requested.saturating_mul(percent) / 100),
-        None => quantity::millis(&target["averageValue"]),
-    });
-    Some(millis.min()?.max(1))
+/// The amounts that each pod should use.
+struct Targets<'a> {
+    labels: Labels,
+    /// The resources whose target is a share of a request that the pods lack.
+    unrequested: Vec<&'a str>,
+}
+
+impl<'a> Targets<'a> {
+    fn of(autoscaler: &'a Value, template: &TaskSpec) -> Self {
+        let containers = template.lifecycles().zip(template.requirements());
+        let lasting = containers.filter(|(lifecycle, _)| lifecycle.role != ContainerRole::Init);
+        let (mut requested_millis, mut requested_bytes) = (0_i64, 0_i64);
+        for requests in lasting.filter_map(|(_, resources)| resources?.reservations) {
+            requested_millis = requested_millis.saturating_add(requests.nano_cpus / 1_000_000);
+            requested_bytes = requested_bytes.saturating_add(requests.memory_bytes);
+        }
+        let (mut millis, mut bytes, mut unrequested) = (Vec::new(), Vec::new(), Vec::new());
+        for metric in autoscaler["spec"]["metrics"].items() {
+            let (name, target) = (metric["resource"]["name"].text(), &metric["resource"]["target"]);
+            let (amounts, requested, absolute) = match name {
+                "memory" => (&mut bytes, requested_bytes, quantity::units(&target["averageValue"])),
+                _ => (&mut millis, requested_millis, quantity::millis(&target["averageValue"])),
+            };
+            match target["averageUtilization"].as_i64() {
+                Some(_) if requested == 0 => unrequested.push(name),
+                Some(percent) => amounts.push(requested.saturating_mul(percent) / 100),
+                None => amounts.extend(absolute),
+            }
+        }
+        let mut labels = Labels::new();
+        if let Some(least) = millis.into_iter().min() {
+            labels.insert(scale::CPU_LABEL.to_owned(), (least.max(1) as f64 / 1000.0).to_string());
+        }
+        if let Some(least) = bytes.into_iter().min() {
+            labels.insert(scale::MEMORY_LABEL.to_owned(), least.max(1).to_string());
+        }
+        Self { labels, unrequested }
+    }
 }
 
 fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
     let service = tally.service;
     let count = tally.view.scaled_count(service);
     let obstacle = tally.view.automation(&service.id).and_then(|record| record.scaling?.obstacle);
-    let (is_active, reason, message) = match (target_millis(object, &service.spec.task), count, obstacle) {
-        (None, ..) => ("False", "FailedGetResourceMetric", "The pods request no cpu."),
+    let has_target = !Targets::of(object, &service.spec.task).labels.is_empty();
+    let (is_active, reason, message) = match (has_target, count, obstacle) {
+        (false, ..) => ("False", "FailedGetResourceMetric", "The pods do not request the resource."),
         (_, None, _) => ("False", "ScalingDisabled", "The target has 0 replicas."),
         (.., Some(Obstacle::Unmeasured)) => ("False", "FailedGetResourceMetric", "Some hosts report no usage."),
         _ => ("True", "ValidMetricFound", "`skep automation history` has the measurements."),

@@ -86,9 +86,18 @@ pub(super) fn stateful_set(spec: &Field<'_>) {
 pub(super) fn job(spec: &Field<'_>) {
     job_template(spec);
     spec.at("podReplacementPolicy").one_of(&["Failed", "TerminatingOrFailed"]);
-    ["selector", "template", "completions", "completionMode", "podFailurePolicy"]
-        .iter()
-        .for_each(|key| spec.at(key).immutable());
+    if !is_only_placed_anew(spec) {
+        spec.at("template").immutable();
+    }
+    ["selector", "completions", "completionMode", "podFailurePolicy"].iter().for_each(|key| spec.at(key).immutable());
+}
+
+/// A queue chooses the nodes of a suspended Job before it lets it run.
+fn is_only_placed_anew(spec: &Field<'_>) -> bool {
+    spec.old.is_some_and(|old| old["suspend"] == true)
+        && !spec.at("template.metadata").is_changed_beside("labels annotations")
+        && !spec.at("template.spec").is_changed_beside("nodeSelector affinity tolerations")
+        && !spec.at("template.spec.affinity").is_changed_beside("nodeAffinity")
 }
 
 fn job_template(spec: &Field<'_>) {

@@ -15,12 +15,8 @@ use crate::service::{Mode, ServiceSpec};
 use crate::volume::mounts::{SCOPE_LABEL, written_by_several};
 
 /// The beginnings of labels that have no effect without another label.
-const DETAILS: [(&str, &str); 4] = [
-    ("skep.cron.", cron::LABEL),
-    ("skep.scale.", scale::LABEL),
-    (scale::WARM_UP_LABEL, scale::CPU_LABEL),
-    ("skep.image.", images::LABEL),
-];
+const DETAILS: [(&str, &str); 3] =
+    [("skep.cron.", cron::LABEL), ("skep.scale.", scale::LABEL), ("skep.image.", images::LABEL)];
 const SWITCHES: [&str; 8] = [
     cron::LABEL,
     scale::LABEL,
@@ -91,12 +87,15 @@ fn with_replicas(spec: &ServiceSpec, replicas: u64) -> ServiceSpec {
 }
 
 fn check_scale(spec: &ServiceSpec, scale: &Scale) -> Result<(), Invalid> {
-    if scale.max > scale.min.max(1) && scale.cpu.is_none() && scale.requests.is_none() {
+    if scale.max > scale.min.max(1) && !scale.needs_usage() && scale.requests.is_none() {
         return refuse(scale::LABEL, "add a target for each task: skep.scale.cpu=0.5 or skep.scale.requests=20");
     }
     if scale.may_sleep() && (spec.ingress_ports().next().is_some() || has_host_port(spec)) {
         let reason = "only a request through the proxy wakes a service, and a published port bypasses it";
         return refuse(scale::LABEL, &format!("{reason}; remove the port, or use 1..{}", scale.max));
+    }
+    if spec.labels.contains_key(scale::WARM_UP_LABEL) && !scale.needs_usage() {
+        return refuse(scale::WARM_UP_LABEL, "it needs skep.scale.cpu or skep.scale.memory");
     }
     if scale.ignore.is_some() && !scale.needs_proxy() {
         return refuse(scale::IGNORE_LABEL, "it needs skep.scale.requests, or a minimum of 0");

@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::policy::{DAY, Policy, SECOND, duration, value};
 use crate::Labels;
 use crate::error::Invalid;
+use crate::size::parse_bytes;
 
 pub const LABEL: &str = "skep.scale";
 pub const CPU_LABEL: &str = "skep.scale.cpu";
+pub const MEMORY_LABEL: &str = "skep.scale.memory";
 pub const REQUESTS_LABEL: &str = "skep.scale.requests";
 pub const IGNORE_LABEL: &str = "skep.scale.ignore";
 pub(super) const WARM_UP_LABEL: &str = "skep.scale.warm-up";
@@ -24,11 +26,13 @@ pub struct Scale {
     pub max: u64,
     /// Target of cores for each task.
     pub cpu: Option<f64>,
+    /// Target of bytes of memory for each task.
+    pub memory: Option<u64>,
     /// Target of requests in flight for each task.
     pub requests: Option<f64>,
     /// Time for which the load must have been lower before tasks are removed.
     pub cooldown: Duration,
-    /// Time after a task's start in which its CPU does not count.
+    /// Time after a task's start in which its CPU and memory do not count.
     pub warm_up: Duration,
     /// Rule of the proxy for requests that neither count nor wake the service.
     pub ignore: Option<String>,
@@ -43,6 +47,7 @@ impl Policy for Scale {
         })?;
         let Some((min, max)) = bounds else { return Ok(None) };
         let target = |text: &str| text.parse().ok().filter(|target| (0.001..=1e6).contains(target));
+        let size = |text: &str| parse_bytes(text).ok().filter(|bytes| *bytes > 0);
         let cooldown =
             value(labels, "skep.scale.cooldown", "a duration from 4s to 24h", |text| duration(text, SECOND * 4..=DAY))?;
         let warm_up =
@@ -51,6 +56,7 @@ impl Policy for Scale {
             min,
             max,
             cpu: value(labels, CPU_LABEL, "the cores for each task, such as 0.5", target)?,
+            memory: value(labels, MEMORY_LABEL, "the memory for each task, such as 512M", size)?,
             requests: value(labels, REQUESTS_LABEL, "the requests in flight for each task, such as 20", target)?,
             cooldown: cooldown.unwrap_or(DEFAULT_COOLDOWN),
             warm_up: warm_up.unwrap_or(DEFAULT_WARM_UP),
@@ -62,6 +68,11 @@ impl Policy for Scale {
 impl Scale {
     pub fn may_sleep(&self) -> bool {
         self.min == 0
+    }
+
+    /// Whether the hosts must measure what the tasks use.
+    pub fn needs_usage(&self) -> bool {
+        self.cpu.is_some() || self.memory.is_some()
     }
 
     /// Whether the proxies must count the service's requests.

@@ -33,7 +33,7 @@ use crate::verdict::SiteVerdict;
 use crate::volume::claims::VolumeClaim;
 use crate::volume::history::DataHistory;
 use crate::volume::{HostVolumes, Volume, VolumeStatus};
-use crate::workload::{PodEdit, TemplateHistory, WatchedOwners, WorkloadProgress};
+use crate::workload::{PodEdit, PodQuota, TemplateHistory, WatchedOwners, WorkloadProgress};
 
 /// The type of a kind's spec. A line in this file's table implements it.
 pub trait Kind: Clone + 'static {
@@ -131,6 +131,7 @@ kinds! {
     "release-backup": spec ReleaseBackup, status (), format 3;
     "verdict": spec SiteVerdict, status (), format 3;
     "silence": spec Silence, status (), format 3;
+    "pod-quota": spec PodQuota, status (), format 3;
     "watched-owners": spec WatchedOwners, status (), format 3;
     "open-session": spec OpenSession, status (), format 3;
     "overlay-encryption": spec OverlayEncryption, status (), format 3;

@@ -23,6 +23,9 @@ pub struct VolumeClaim {
     /// The nodes that can reach the data.
     pub nodes: NodeChoice,
     pub is_for_one_pod: bool,
+    /// The labels that its class adds to each mount of its own volume, such as the number of copies.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +53,8 @@ impl VolumeClaim {
     /// Points a mount of the claim's volume to the data.
     pub fn bind(&self, mount: &mut Mount) {
         match &self.backing {
-            Backing::Pending { .. } | Backing::Own { .. } => {}
+            Backing::Pending { .. } => {}
+            Backing::Own { .. } => mount.volume.get_or_insert_default().labels.extend(self.labels.clone()),
             Backing::Folder { path, is_created, .. } => {
                 mount.kind = MountKind::Bind;
                 mount.source.clone_from(path);

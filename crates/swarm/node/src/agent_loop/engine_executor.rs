@@ -384,6 +384,11 @@ impl Executor for EngineExecutor {
             .reduce(Duration::saturating_add)
     }
 
+    fn working_set(&self, container_id: &str) -> Option<u64> {
+        let records = self.with_pod(container_id);
+        records.iter().filter_map(|record| self.engine.working_set(record.id.as_str())).reduce(u64::saturating_add)
+    }
+
     fn has_shared_volume(&self, container_id: &str) -> bool {
         let records = self.with_pod(container_id);
         let written =

@@ -72,6 +72,10 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn cpu_time(&self, _container_id: &str) -> Option<Duration> {
         None
     }
+    /// Returns the bytes of memory that the containers of a task use. Blocks.
+    fn working_set(&self, _container_id: &str) -> Option<u64> {
+        None
+    }
     /// Reads a volume's marker from the disk.
     async fn volume_marker(&self, _name: &str) -> Option<Marker> {
         None

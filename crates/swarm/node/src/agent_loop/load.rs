@@ -78,6 +78,12 @@ fn read(executor: &dyn Executor, set: &AssignmentSet, earlier: &CpuTimes) -> (Re
         measured_tasks(set, now()).filter_map(|(id, container)| Some((id.clone(), executor.cpu_time(container)?)));
     let times = CpuTimes { tasks: tasks.collect(), since_boot: skep_os::clock::since_boot() };
     let mut reading = Reading { cores: times.cores_since(earlier), ..Reading::default() };
+    for (id, container) in measured_tasks(set, now()) {
+        let meter = set.tasks.get(id).and_then(|task| set.meters.get(&task.service_id));
+        if meter.is_some_and(|meter| meter.reads_memory) {
+            reading.memory_bytes.extend(executor.working_set(container).map(|bytes| (id.clone(), bytes)));
+        }
+    }
     if let Some(proxy) = executor.proxy().filter(|_| metered(set).next().is_some()) {
         let loads = proxy.take_loads();
         reading.requests.extend(metered(set).filter_map(|(id, name)| Some((id.clone(), *loads.get(name)?))));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_model::automation::Feature;
 use skep_model::automation::cron::{Cron, Run, RunState};
 use skep_model::lifecycle::ContainerRole;
 use skep_model::pod_status::{ContainerPhase, ContainerReport};
@@ -16,12 +17,15 @@ use skep_store::{SlotKey, View};
 use super::failures;
 use crate::census::is_released;
 use crate::orchestrate::{ServiceReconciler, TaskStart, is_over, reap};
+use crate::pod_quotas;
 
 /// Delay after a failure. It doubles with each further one in a row.
 const FIRST_BACKOFF: Duration = Duration::from_secs(10);
 const LONGEST_BACKOFF: Duration = Duration::from_mins(6);
 /// Further due times are skipped while so many runs are under way.
 const MAX_OVERLAPPING_RUNS: usize = 10;
+/// Time after which a run that waits for a quota looks again.
+const QUOTA_PAUSE: Duration = Duration::from_secs(5);
 
 impl ServiceReconciler<'_> {
     pub(super) fn jobs(&mut self, service: &Service, rules: &JobRules) {
@@ -177,9 +181,27 @@ impl ServiceReconciler<'_> {
         let taken = tasks.iter().filter(|task| is_busy(task) || is_complete(task));
         let taken = BTreeSet::from_iter(taken.filter_map(|task| task.slot));
         for slot in (0..completions).filter(|slot| !taken.contains(slot)).take(room) {
+            if self.waits_for_quota(service) {
+                break;
+            }
             let start = TaskStart { job_iteration: Some(job.iteration), ..TaskStart::at_once() };
             self.create(service, &SlotKey::Slot(slot), start);
         }
+    }
+
+    /// The API has counted the pods of a plain Job when it was written, so only a CronJob's runs wait.
+    fn waits_for_quota(&mut self, service: &Service) -> bool {
+        const REASON: &str = "A run waits, because its next pod would exceed the ResourceQuota of the namespace.";
+        let view = self.plan.view();
+        if pod_quotas::room(view, service) > 0 || !view.is_scheduled(&service.spec) {
+            return false;
+        }
+        let last_note = view.automation(&service.id).and_then(|record| record.notes.last());
+        if last_note.is_none_or(|note| note.text != REASON) {
+            self.plan.note(service, Feature::Schedule, REASON);
+        }
+        self.plan.wake(self.plan.now().plus(QUOTA_PAUSE));
+        true
     }
 
     fn is_backing_off(&mut self, tasks: &[Arc<Task>]) -> bool {

@@ -46,7 +46,8 @@ impl Kind for Certificates {
         &[("spec", Use::Like(SPEC_FIELDS))]
     }
 
-    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        shared_tls::guard_change(write, object, old);
         let view = write.view;
         let spec = Field::spec(write, object);
         let mut request = request::compile(&spec, object.namespace())?;

@@ -13,6 +13,7 @@ use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
 use crate::routes::values::Field;
+use crate::shared_tls;
 use crate::write::Write;
 
 /// The namespace with the Secrets of ClusterIssuers.
@@ -68,6 +69,7 @@ impl Kind for Issuers {
         if is_shared && old.is_none_or(|old| old["spec"] != object["spec"]) {
             write.needs_admin("a ClusterIssuer, or an issuer that calls an ACME server");
         }
+        shared_tls::guard_change(write, object, old);
         write.put(&name, issuer);
         if old.is_none() {
             annotated::recompile(write);

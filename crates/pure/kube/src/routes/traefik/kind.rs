@@ -1,21 +1,19 @@
 //! The steps that all of Traefik's kinds share.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::{RouteFilter, RouteSet};
-use skep_routes::OBJECT_PROVIDER;
+use skep_model::route_set::RouteSet;
 use skep_routes::settings::DEFAULT;
 
 use super::definitions::{Definitions, public_name};
 use super::forward_auth;
+use super::missing::warn_of_missing;
 use crate::documents::names_of;
 use crate::fields::Fields;
 use crate::kind::Kind;
 use crate::routes::values::Field;
-use crate::routes::{admission, classes, gateway};
+use crate::routes::{admission, classes};
 use crate::shared_tls::{self, is_global};
 use crate::write::Write;
 
@@ -74,32 +72,5 @@ impl Kind for TraefikKind {
         shared_tls::guard(write, &write.name.clone());
         admission::guard_removal(write);
         Ok(())
-    }
-}
-
-/// Warns of the Middlewares and entry points that routes name and that do not exist yet.
-pub(in crate::routes) fn warn_of_missing(write: &mut Write<'_>, set: &RouteSet) {
-    let listed = |option: &'static str| {
-        let lists = set.definitions.iter().filter(move |(key, _)| key.ends_with(option));
-        lists.flat_map(|(_, list)| list.split(','))
-    };
-    let mut middlewares = BTreeSet::from_iter(listed(".middlewares"));
-    for filter in set.filters() {
-        if let RouteFilter::Shared(name) = filter {
-            middlewares.insert(name);
-        }
-    }
-    for (name, provider) in middlewares.into_iter().filter_map(|name| name.split_once('@')) {
-        let mut known = ["middlewares", "middlewaretcps"].into_iter().flat_map(|plural| names_of(write.view, plural));
-        if provider == OBJECT_PROVIDER
-            && !known.any(|other| public_name(&other.namespace, &other.name) == name.replace('.', "-"))
-        {
-            write.warn(format!("there is no Middleware {name} yet: the routes that name it are closed until there is"));
-        }
-    }
-    for name in BTreeSet::from_iter(listed(".entrypoints")) {
-        if let Err(advice) = gateway::proxy_settings(write.view).entry_point_at(name) {
-            write.warn(advice);
-        }
     }
 }
