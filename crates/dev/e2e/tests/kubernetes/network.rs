@@ -218,8 +218,16 @@ fn check_published_host_pod(cluster: &Cluster, client: &str) {
     let change = |spec: Value| cluster.sh(&format!("kubectl patch service home -p '{}'", json!({"spec": spec}))).ok();
     await_hosts("at-home at-home");
     assert_eq!(cluster.get("pod home", "{.status.containerStatuses[0].restartCount}"), "0");
+    for host in [1, 2] {
+        cluster.lab.on(host, &["ip", "address", "add", &format!("2001:db8::{host}/64"), "dev", "eth0", "nodad"]).ok();
+    }
+    cluster.exec("home", "httpd -h /www -p '[2001:db8::2]:8123'").ok();
+    let by_ipv6 =
+        "docker run --rm --init --network host busybox timeout 2 wget -qO- 'http://[2001:db8::2]:8123' || echo closed";
+    cluster.soon(by_ipv6, "at-home");
     change(json!({"loadBalancerSourceRanges": ["192.0.2.0/24"]}));
     await_hosts("closed closed");
+    cluster.says(by_ipv6, "closed");
     await_answers(cluster, client, "home:8123", "at-home");
     change(json!({"loadBalancerSourceRanges": [format!("{}/32", cluster.lab.machine_address())]}));
     await_hosts("at-home at-home");

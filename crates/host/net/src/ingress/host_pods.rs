@@ -10,12 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use skep_model::network::mac_of;
 use skep_model::plan::IngressPlan;
 use skep_model::service::Protocol;
 
 use super::alias;
-use crate::nft::{Chain, ChainType, Hook, HookPoint, Rule, Table, Verdict};
+use crate::nft::{Address, Chain, ChainType, DataType, Element, Hook, HookPoint, Rule, Set, Table, Verdict};
 
 const PREFIX: &str = "host-pods-";
 /// The chain that leads published ports to this host's pods.
@@ -24,6 +23,9 @@ pub(super) const DELIVER: &str = "host-pods-deliver";
 pub(super) const PASSED_ON: &str = "host-pods-passed-on";
 /// The chain that accepts connections to the published ports on which a pod itself listens.
 pub(super) const OWN_PORTS: &str = "host-pods-own-ports";
+
+/// The set of all hosts' legs. A task on the ingress network could otherwise get round a port's limits.
+const LEGS: &str = "host-pods-legs";
 
 type Port = (Protocol, u16);
 
@@ -36,6 +38,7 @@ pub(super) struct HostPods {
     targets: BTreeMap<Port, BTreeSet<u16>>,
     /// The legs of the other hosts that have pods.
     other_legs: BTreeSet<Ipv4Addr>,
+    all_legs: BTreeSet<Ipv4Addr>,
 }
 
 /// Adds the chains that the mesh's rules jump to.
@@ -47,13 +50,14 @@ pub(super) fn prepare(table: &mut Table) {
 
 impl HostPods {
     pub(super) fn of(plan: &IngressPlan, address: Ipv4Addr, leg_address: Ipv4Addr) -> Self {
-        let legs = BTreeSet::from_iter(plan.node_macs.values());
-        let mut pods = Self { address, leg_address, targets: BTreeMap::new(), other_legs: BTreeSet::new() };
+        // A leg's MAC ends with its address.
+        let all_legs = plan.node_macs.values().map(|&[_, _, address @ ..]| Ipv4Addr::from(address)).collect();
+        let mut pods = Self { address, leg_address, targets: BTreeMap::new(), other_legs: BTreeSet::new(), all_legs };
         for (published, port) in &plan.ports {
             for backend in &port.ring.backends {
                 if backend.address == leg_address {
                     pods.targets.entry(*published).or_default().insert(backend.port);
-                } else if legs.contains(&mac_of(backend.address)) {
+                } else if pods.all_legs.contains(&backend.address) {
                     pods.other_legs.insert(backend.address);
                 }
             }
@@ -96,9 +100,14 @@ impl HostPods {
         for ((protocol, _), targets) in &self.targets {
             ports.extend(targets.iter().map(|target| (*protocol, *target)));
         }
+        if !ports.is_empty() {
+            let elements = self.all_legs.iter().map(|leg| (alias::of(*leg).bytes(), Element::Present)).collect();
+            table.sets.insert(LEGS.to_owned(), Set { elements, ..Set::plain(DataType::IPV4) });
+        }
         let (mut accepted, mut destinations, mut sources) = (Vec::new(), Vec::new(), Vec::new());
         for port @ (protocol, _) in ports {
-            let passed_on = || to_port(port).input(leg).destination(alias::of(self.leg_address));
+            let passed_on =
+                || to_port(port).input(leg).source_in::<Ipv4Addr>(LEGS).destination(alias::of(self.leg_address));
             accepted.push(passed_on().state_new().verdict(Verdict::Accept));
             destinations.push(passed_on().dnat(self.address));
             if protocol == Protocol::Udp {
@@ -121,5 +130,32 @@ fn to_port((protocol, number): Port) -> Rule {
 fn translate(table: &mut Table, name: &str, point: HookPoint, priority: i32, rules: Vec<Rule>) {
     if !rules.is_empty() {
         table.chain(format!("{PREFIX}{name}"), Chain::base(Hook::new(ChainType::Nat, point, priority), rules));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::network::mac_of;
+    use skep_model::plan::{Backend, MeshPort};
+
+    use super::*;
+    use crate::nft::{Family, Ownership};
+
+    #[test]
+    fn only_hosts_pass_connections_on() {
+        let [own, other] = [2, 3].map(|last| Ipv4Addr::new(10, 0, 0, last));
+        let mut plan =
+            IngressPlan { node_macs: [(0, mac_of(own)), (1, mac_of(other))].into(), ..IngressPlan::default() };
+        let ring = vec![Backend { address: own, port: 80 }].into();
+        plan.ports.insert((Protocol::Tcp, 30080), MeshPort { ring, ..MeshPort::default() });
+        let mut table = Table::new(Family::Ip, "mesh", Ownership::Shared);
+        HostPods::of(&plan, Ipv4Addr::new(192, 0, 2, 1), own).write(&mut table, "leg");
+
+        let from_host = to_port((Protocol::Tcp, 80)).input("leg").source_in::<Ipv4Addr>(LEGS);
+        assert_eq!(
+            table.chains[PASSED_ON].rules,
+            [from_host.destination(alias::of(own)).state_new().verdict(Verdict::Accept)]
+        );
+        assert!(table.sets[LEGS].elements.keys().eq(&[own, other].map(|leg| alias::of(leg).bytes())));
     }
 }

@@ -18,6 +18,7 @@
 
 pub mod alias;
 mod host_pods;
+mod ipv6_limits;
 pub mod leg;
 mod limits;
 mod reserve;
@@ -33,6 +34,7 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{IngressPlan, MeshPort};
 use skep_model::service::Protocol;
 
+use self::ipv6_limits::Ipv6Limits;
 use crate::balance::{Forget, UDP};
 use crate::conntrack::Conntrack;
 use crate::link::Namespace;
@@ -55,6 +57,7 @@ pub struct Mesh {
     prefix: String,
     rules: MeshRules,
     host_pods: Option<HostPods>,
+    ipv6_limits: Ipv6Limits,
     wanted: Table,
     applied: Option<Table>,
     reserved: reserve::ReservedPorts,
@@ -90,6 +93,7 @@ impl Mesh {
             prefix,
             rules: MeshRules::default(),
             host_pods: None,
+            ipv6_limits: Ipv6Limits::Unknown,
             wanted,
             applied: None,
             reserved: reserve::ReservedPorts::new(relay),
@@ -122,6 +126,13 @@ impl Mesh {
             plan.ports.iter().filter(|(_, port)| !port.is_ceded).map(|(key, port)| (*key, port.clone())).collect()
         });
         let with_sockets = without_ceded.as_ref().unwrap_or(&plan.ports);
+        match self.ipv6_limits.update(&mut self.nft, &self.prefix, &plan.ports) {
+            Ok(changes) => update.changes += changes,
+            Err(error) => {
+                let error = skep_model::error::sentence(&error);
+                update.failures.push(format!("failed to close the ports with source ranges to IPv6 clients: {error}"));
+            }
+        }
         let (changes, failures) = self.reserved.update(host, &self.leg, with_sockets);
         update.changes += changes;
         update.failures.extend(failures);
@@ -167,12 +178,18 @@ impl Mesh {
 
     /// Returns whether the rules are in force and unchanged.
     pub fn has_rules(&mut self) -> Result<bool, NftError> {
+        if !self.ipv6_limits.is_intact(&mut self.nft)? {
+            return Ok(false);
+        }
         self.applied.as_ref().map_or(Ok(true), |applied| self.nft.has(applied))
     }
 
     /// Forgets what another program has removed or changed, so that the next update restores it.
     pub fn recheck(&mut self) -> Result<(), NftError> {
         self.address = None;
+        if !self.ipv6_limits.is_intact(&mut self.nft)? {
+            self.ipv6_limits = Ipv6Limits::Unknown;
+        }
         if let Some(applied) = &self.applied
             && !self.nft.has(applied)?
         {
@@ -200,6 +217,7 @@ impl Mesh {
         {
             tracing::warn!(%error, "failed to disconnect this host from the ingress network");
         }
+        remove_others(&mut self.nft, Family::Ip6, &self.prefix, "")?;
         remove_others(&mut self.nft, Family::Netdev, &leg::table_name(&self.tag), "")?;
         remove_others(&mut self.nft, Family::Ip, &self.prefix, "")
     }
@@ -214,6 +232,7 @@ fn forget_datagrams(host: &Namespace, address: Ipv4Addr) -> io::Result<usize> {
 pub fn remove_stale(host: &Namespace, tag: &str) -> io::Result<usize> {
     let removed = usize::from(host.links().delete(&leg::name(tag))?);
     let mut nft = NftSocket::open(host.fd()).map_err(io::Error::other)?;
+    remove_others(&mut nft, Family::Ip6, &table_prefix(tag), "").map_err(io::Error::other)?;
     remove_others(&mut nft, Family::Netdev, &leg::table_name(tag), "").map_err(io::Error::other)?;
     Ok(removed + remove_others(&mut nft, Family::Ip, &table_prefix(tag), "").map_err(io::Error::other)?)
 }
