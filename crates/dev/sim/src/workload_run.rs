@@ -44,6 +44,9 @@ pub fn run_workloads(options: Options) -> Outcome {
         world.ask_leader(Wish::Availability { host, availability: Availability::Active });
     }
     workloads.iter_mut().for_each(manifests::release);
+    // The first round takes the finalizers away, and the second makes again what they have held.
+    apply_all(&mut world, &workloads);
+    complete_deletions(&mut world);
     apply_all(&mut world, &workloads);
     settle_within(&mut world, BOUND);
     if world.violation.is_none() && leaders_view(&world).services().count() != workloads.len() {
@@ -78,6 +81,25 @@ fn apply_all(world: &mut World, objects: &[Value]) {
     }
 }
 
+fn sweep(world: &mut World) {
+    if let Some(host) = world.leading_host() {
+        world.wish(host, Wish::Kubectl(Kubectl::Sweep));
+    }
+}
+
+fn complete_deletions(world: &mut World) {
+    let end = world.now + BOUND;
+    while world.violation.is_none() {
+        let view = leaders_view(world);
+        let Some(name) = view.terminating_documents().next().map(|stored| stored.name.to_owned()) else { return };
+        if world.now > end {
+            world.violated(format!("the deletion of {name} does not end"));
+        }
+        sweep(world);
+        world.run_for(SECOND / 5);
+    }
+}
+
 /// A host that has left unheard stays as a node that is down, which keeps the names of its pods until it is removed.
 fn remove_lost_nodes(world: &mut World) {
     for node in list(world, "nodes") {
@@ -103,6 +125,7 @@ fn storm(world: &mut World, workloads: &mut [Value], dice: &mut Dice) {
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap);
     while world.now < end && world.violation.is_none() {
         world.run_until(next_wish.min(next_fault).min(end));
+        sweep(world);
         if world.now >= next_wish {
             let host = dice.pick(&world.all_managers()).copied().unwrap_or(HostId(0));
             if let Some(wish) = any_wish(world, workloads, dice) {
@@ -116,6 +139,10 @@ fn storm(world: &mut World, workloads: &mut [Value], dice: &mut Dice) {
             let fault = match (world.leading_host(), dice.below(10)) {
                 (Some(host), 0..2) => Fault::Crash { host, how: Crash::Process, back_after: dice.millis(0, 3_000) },
                 (_, 2..4) => Fault::Heal,
+                (_, 4) => {
+                    let host = HostId(dice.below(world.hosts.len()));
+                    Fault::Crash { host, how: Crash::Power, back_after: dice.millis(0, 6_000) }
+                }
                 _ => any_fault(world.hosts.len(), &world.all_managers(), dice),
             };
             world.fault(fault);
@@ -134,7 +161,9 @@ fn any_wish(world: &World, workloads: &mut [Value], dice: &mut Dice) -> Option<W
         }
         3..7 => any_end_of_a_pod(world, dice)?,
         8 if dice.percent(50) => return Some(Wish::Leave { host: HostId(dice.below(world.hosts.len())) }),
-        7 => Kubectl::Delete { object: workload.clone(), grace_seconds: None },
+        7 | 9 => {
+            Kubectl::Cascade { workload: workload.clone(), policy: dice.pick(&["Background", "Foreground", "Orphan"])? }
+        }
         _ => {
             manifests::edit(workload, dice);
             Kubectl::Apply(workload.clone())

@@ -33,6 +33,13 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug)]
 pub struct BadStatus(http::StatusCode);
 
+impl BadStatus {
+    /// A server answers so if it does not accept the client's address, or the one that was called.
+    pub fn blames_client(&self) -> bool {
+        self.0.is_client_error()
+    }
+}
+
 impl std::fmt::Display for BadStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "status {}", self.0)

@@ -70,7 +70,8 @@ impl Guards {
     /// the latest. The leader counts the delay from a later moment than the last answered heartbeat, so it is over
     /// before its replacement starts.
     pub(crate) fn retreat(&self, machine: &TaskMachine) -> Option<Retreat> {
-        let guard = self.of(machine).filter(|guard| guard.stops_when_alone && machine.may_run())?;
+        let may_write = machine.may_run() && !machine.is_dormant();
+        let guard = self.of(machine).filter(|guard| guard.stops_when_alone && may_write)?;
         let grace = machine.task().stop_grace_period().min(guard.delay / 3);
         let retreat = Retreat { after: guard.delay * 5 / 6 - grace, grace };
         debug_assert!(retreat.after + retreat.grace <= guard.delay, "the task may outlast the failover delay");

@@ -170,8 +170,10 @@ impl Worker {
         // An answer that comes before a manager's assignments does not confirm those from the disk.
         let answered = self.isolation.answered().filter(|_| self.is_told);
         // The assignments on disk have no secrets or configs, and a volume may have moved since they were saved.
+        // A Kubernetes pod may have been replaced while its host was off.
         let needs_manager = || {
-            task.spec.containers().any(has_files)
+            task.spec.setup().is_some()
+                || task.spec.containers().any(has_files)
                 || (task.spec.pod.is_some() && written_by(&task.spec).next().is_some())
         };
         machine.wants_to_start()

@@ -82,6 +82,9 @@ fn choose_strategy(workload: &mut Value, dice: &mut Dice) {
 pub(super) fn edit(workload: &mut Value, dice: &mut Dice) {
     let is_scalable = workload["spec"]["replicas"].is_number();
     match (workload["kind"].text(), dice.below(10)) {
+        (_, 9) => {
+            workload["metadata"]["finalizers"] = if dice.percent(50) { json!(["example.com/hold"]) } else { json!([]) }
+        }
         ("Job", 0..4) => workload["spec"]["suspend"] = dice.percent(50).into(),
         ("Job", _) | (_, 0) => choose_strategy(workload, dice),
         ("Deployment", 1) => workload["spec"]["paused"] = dice.percent(50).into(),
@@ -93,8 +96,9 @@ pub(super) fn edit(workload: &mut Value, dice: &mut Dice) {
     }
 }
 
-/// Ends a pause, a suspension or a partition.
+/// Ends a pause, a suspension or a partition, and takes the finalizers away.
 pub(super) fn release(workload: &mut Value) {
+    workload["metadata"]["finalizers"] = json!([]);
     match workload["kind"].text() {
         "Job" => workload["spec"]["suspend"] = false.into(),
         "Deployment" => workload["spec"]["paused"] = false.into(),

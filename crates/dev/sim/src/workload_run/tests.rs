@@ -47,14 +47,18 @@ fn a_leader_that_stops_all_pods_of_a_workload_is_caught() {
     }
 }
 
+fn peer_away_from_leader(world: &World) -> (Value, HostId) {
+    let host_of = |pod: &Value| world.all_hosts().into_iter().find(|host| pod["spec"]["nodeName"] == host.to_string());
+    let mut peers = list(world, "pods").into_iter().filter(|pod| pod.name().starts_with("peers-"));
+    let pod = peers.find(|pod| host_of(pod) != world.leading_host()).unwrap();
+    let host = host_of(&pod).unwrap();
+    (pod, host)
+}
+
 #[test]
 fn an_ordinal_of_a_host_that_is_cut_off_runs_twice_only_if_a_user_forces_it() {
     let mut world = world_at_rest();
-    let pods = ["peers-1", "peers-2"]
-        .map(|name| skep_kube::get(&leaders_view(&world), catalog::by_plural("pods").unwrap(), "local", name).unwrap());
-    let host_of = |pod: &Value| world.all_hosts().into_iter().find(|host| pod["spec"]["nodeName"] == host.to_string());
-    let pod = pods.iter().find(|pod| host_of(pod) != world.leading_host()).unwrap();
-    let host = host_of(pod).unwrap();
+    let (pod, host) = peer_away_from_leader(&world);
     world.fault(Fault::Isolate { host });
     for grace_seconds in [None, Some(0)] {
         assert_eq!(world.violation, None);
@@ -62,4 +66,35 @@ fn an_ordinal_of_a_host_that_is_cut_off_runs_twice_only_if_a_user_forces_it() {
         world.run_for(30 * SECOND);
     }
     assert!(world.violation.unwrap().starts_with(&format!("the pod {} starts on", pod.name())));
+}
+
+#[test]
+fn pods_with_names_or_data_start_again_in_place_after_a_power_failure_of_all_hosts() {
+    let mut world = world_at_rest();
+    let before = leaders_view(&world);
+    for host in world.all_hosts() {
+        world.fault(Fault::Crash { host, how: Crash::Power, back_after: 20 * SECOND });
+    }
+    world.run_for(60 * SECOND);
+    assert_eq!(world.violation, None);
+    let after = leaders_view(&world);
+    for old in before.tasks().filter(|task| task.is_live() && task.service_name != "local_web") {
+        let pod = after.task(&old.id).unwrap_or_else(|| panic!("{} was replaced", old.name()));
+        assert!(pod.is_ready() && pod.container_reports().all(|(_, report)| report.restarts > 0), "{:?}", pod.status);
+    }
+}
+
+#[test]
+fn a_pod_that_was_replaced_while_its_host_was_off_does_not_start_from_the_disk() {
+    let mut world = world_at_rest();
+    let (pod, host) = peer_away_from_leader(&world);
+    world.fault(Fault::Crash { host, how: Crash::Power, back_after: 20 * SECOND });
+    world.fault(Fault::Isolate { host });
+    world.run_for(5 * SECOND);
+    world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: pod, grace_seconds: Some(0) }));
+    world.run_for(40 * SECOND);
+    assert_eq!(world.hosts[host.0].engine.running().count(), 0);
+    world.make_calm();
+    settle_within(&mut world, BOUND);
+    assert_eq!(world.violation, None);
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_access::kubernetes::User;
 use skep_access::{Caller, Denied, Errand, Facts, Intent, Meaning, admit};
 use skep_kube::json::Json;
-use skep_kube::verbs::{Request, Validation, Verb, decide};
+use skep_kube::verbs::{Request, Validation, Verb, decide, sweep};
 use skep_kubeapi::catalog;
 use skep_kubeapi::patch::PatchType;
 use skep_model::Timestamp;
@@ -20,8 +20,17 @@ pub(crate) const NAMESPACE: &str = "local";
 pub(crate) enum Kubectl {
     SwitchOn,
     Apply(Value),
-    Delete { object: Value, grace_seconds: Option<u64> },
+    Delete {
+        object: Value,
+        grace_seconds: Option<u64>,
+    },
+    Cascade {
+        workload: Value,
+        policy: &'static str,
+    },
     Evict(Value),
+    /// The next write of the leader's own loop that completes deletions.
+    Sweep,
 }
 
 impl Kubectl {
@@ -30,6 +39,8 @@ impl Kubectl {
             Self::SwitchOn => "switch the Kubernetes API on".to_owned(),
             Self::Apply(object) => format!("apply {}", object.name()),
             Self::Delete { object, grace_seconds } => format!("delete {}, grace {grace_seconds:?}", object.name()),
+            Self::Cascade { workload, policy } => format!("delete {}, {policy}", workload.name()),
+            Self::Sweep => "sweep".to_owned(),
             Self::Evict(pod) => format!("evict {}", pod.name()),
         }
     }
@@ -58,6 +69,11 @@ impl Kubectl {
             Self::Delete { object, grace_seconds } => {
                 let preconditions = json!({"uid": object["metadata"]["uid"]});
                 (object, "", Verb::Delete(json!({"gracePeriodSeconds": grace_seconds, "preconditions": preconditions})))
+            }
+            Self::Cascade { workload, policy } => (workload, "", Verb::Delete(json!({"propagationPolicy": policy}))),
+            Self::Sweep => {
+                let (_, intent) = sweep(view, now, &[].into()).ok_or("nothing is left to sweep")?;
+                return Ok(intent);
             }
             Self::Evict(pod) => (pod, "eviction", Verb::Create(json!({}))),
         };

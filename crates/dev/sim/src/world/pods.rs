@@ -51,16 +51,21 @@ pub(crate) struct Pod {
 impl Pod {
     pub(crate) fn new(task: &TaskId, name: Option<String>) -> Self {
         let facts = RunFacts { container_id: task.to_string(), process: Process::NeverRun, ..RunFacts::default() };
-        Self { name, facts: PodFacts { is_open: false, containers: vec![facts; SIDECAR + 1] }, watched_in: None }
+        Self { name, facts: PodFacts { containers: vec![facts; SIDECAR + 1], ..PodFacts::default() }, watched_in: None }
     }
 
     pub(crate) fn power_off(&mut self) {
         self.facts.is_open = false;
         (MAIN..=SIDECAR).for_each(|index| self.end(index, 255, Timestamp::ZERO));
+        for facts in &mut self.facts.containers {
+            facts.ran_before_reboot = self.facts.can_reopen && facts.runs > 0;
+        }
     }
 
     fn begin(&mut self, index: usize, now: Timestamp) {
+        self.facts.is_open = true;
         let facts = &mut self.facts.containers[index];
+        facts.ran_before_reboot = false;
         facts.runs += 1;
         facts.started_at = now;
         facts.process = Process::Running { pid: 1, health: None, has_run_hooks: false };
@@ -78,12 +83,12 @@ impl Pod {
 
     /// Returns the rule that an order breaks.
     fn fault_of(&self, order: &Order) -> Option<&'static str> {
+        let init = &self.facts.containers[INIT];
         let is_prepared =
-            matches!(self.facts.containers[INIT].process, Process::Exited { exit: Exit { code: 0, .. }, .. });
+            !init.ran_before_reboot && matches!(init.process, Process::Exited { exit: Exit { code: 0, .. }, .. });
+        let is_closed = !self.facts.is_open && !self.facts.can_reopen;
         match (order.action, order.index) {
-            (Action::Start, index) if self.runs(index) || !self.facts.is_open => {
-                Some("a container starts twice, or too late")
-            }
+            (Action::Start, index) if self.runs(index) || is_closed => Some("a container starts twice, or too late"),
             (Action::Start, INIT) if is_prepared => Some("the init container runs again"),
             (Action::Start, MAIN) if !is_prepared => {
                 Some("the main container starts before the init container is done")
@@ -117,6 +122,7 @@ impl World {
             Effect::Observe if exists => Some(TaskEvent::Observed(pod.facts.observation(Started::default()))),
             Effect::Start => {
                 (pod.facts.is_open, pod.watched_in) = (true, Some(life));
+                pod.facts.can_reopen = pod.name.is_some();
                 Some(TaskEvent::Started(Ok(Started::default())))
             }
             Effect::Wait => {
@@ -168,7 +174,10 @@ impl World {
             }
             Action::Probe { .. } if is_unlucky => return Some(Outcome::Failed("not now".to_owned())),
             Action::Stop { .. } | Action::Kill => pod.end(order.index, 143, now),
-            Action::Close => pod.facts.is_open = false,
+            Action::Close => {
+                pod.facts.is_open = false;
+                pod.facts.can_reopen = false;
+            }
             Action::Probe { .. } | Action::RunHooks | Action::AwaitPorts => {}
         }
         Some(Outcome::Passed)

@@ -166,6 +166,9 @@ pub struct ContainerState {
     pub previous_started_at: Timestamp,
     /// True once the `post_start` hooks of a pod's container have succeeded in this run.
     pub has_run_hooks: bool,
+    /// True if its pod has lost its namespaces since this run, because the host went down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ran_before_reboot: bool,
     /// The message that a Kubernetes pod's container has left at the end of this run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub termination_message: String,

@@ -2,7 +2,8 @@
 //!
 //! A container's record is on disk before the request that changed it is answered: that it exists, its name, its
 //! settings, and whether it should run. Changes that happen by themselves, such as an exit or a health check, are not
-//! synced. Neither is anything of tasks and `--rm` containers, which do not outlive their host.
+//! synced. Neither is anything of tasks and `--rm` containers, which do not outlive their host. A Kubernetes
+//! pod does, and is replaced if the power fails before its records have reached the disk.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -2,7 +2,8 @@
 //!
 //! The sandbox has the id of the main container, and the shared folders are in its directory. `<exec root>/pods/<id>`
 //! is a tmpfs with the pod's `/dev/shm`, and with the mount that keeps its IPC namespace. That mount is made last and
-//! does not survive a reboot, so it tells whether the pod is open.
+//! does not survive a reboot, so it tells whether the pod is open. A Kubernetes pod keeps its shared folders over a
+//! reboot, so they tell whether it can be opened again.
 
 use std::ffi::CString;
 use std::fs::Permissions;
@@ -37,6 +38,15 @@ impl Engine {
     }
 
     /// Such a container is needed even while it does not run: it may restart, or be the proof that it has completed.
+    pub fn is_in_live_pod(&self, record: &ContainerRecord) -> bool {
+        self.is_in_open_pod(record) || self.can_reopen_pod(record)
+    }
+
+    /// Whether the container is in a Kubernetes pod that has been opened, and not closed for good.
+    pub fn can_reopen_pod(&self, record: &ContainerRecord) -> bool {
+        record.setup().is_some() && self.shared_folder(record.main_id()).exists()
+    }
+
     pub fn is_in_open_pod(&self, record: &ContainerRecord) -> bool {
         record.pod().is_some() && self.is_pod_open(record.main_id())
     }
@@ -53,9 +63,12 @@ impl Engine {
         if self.is_pod_open(&main.id) {
             return Ok(());
         }
+        let is_reopening = self.can_reopen_pod(&main.record());
         let opened = self.try_open_pod(&main).await;
-        if opened.is_err() {
-            self.close_pod_of(&main).await;
+        match opened {
+            Ok(()) => {}
+            Err(_) if is_reopening => self.remove_namespaces(&main).await,
+            Err(_) => self.close_pod_of(&main).await,
         }
         opened
     }
@@ -96,16 +109,11 @@ impl Engine {
         if !is_main(&record) || main.run_state.borrow().has_pod_ended {
             return;
         }
-        let (folder, shared) = (self.pod_folder(&main.id), self.shared_folder(&main.id));
-        let volumes = main.pod_volumes.clone();
-        blocking(move || {
-            let _turn = skep_os::locked(&volumes);
-            unmount_ipc(&folder);
-            let _ = std::fs::remove_dir_all(shared);
-        })
-        .await;
-        if let Err(error) = self.inner.sandboxes.teardown(&main.id).await {
-            tracing::warn!(container.id = %main.id, %error, "could not remove the network sandbox of a pod");
+        self.remove_namespaces(main).await;
+        let starts_with_host = self.ends_with_host() && record.setup().is_some();
+        if !starts_with_host {
+            let shared = self.shared_folder(&main.id);
+            let _ = blocking(move || std::fs::remove_dir_all(shared)).await;
         }
         // While the host goes down, the record on disk must stay "running": an exit with 0 would complete the task.
         if record.sandbox.is_some() && !self.ends_with_host() {
@@ -113,6 +121,20 @@ impl Engine {
         }
         for container in self.containers().iter().filter(|container| *container.record().main_id() == main.id) {
             container.update_run_state(|run_state| run_state.has_pod_ended = true);
+        }
+    }
+
+    /// The pod's folders in memory go with them.
+    async fn remove_namespaces(&self, main: &Container) {
+        let folder = self.pod_folder(&main.id);
+        let volumes = main.pod_volumes.clone();
+        blocking(move || {
+            let _turn = skep_os::locked(&volumes);
+            unmount_ipc(&folder);
+        })
+        .await;
+        if let Err(error) = self.inner.sandboxes.teardown(&main.id).await {
+            tracing::warn!(container.id = %main.id, %error, "could not remove the network sandbox of a pod");
         }
     }
 
@@ -129,6 +151,10 @@ impl Engine {
         for main in containers.iter().filter(|container| is_main(&container.record())) {
             if self.is_pod_open(&main.id) {
                 open.push(main.id.clone());
+            } else if self.can_reopen_pod(&main.record()) {
+                for member in containers.iter().filter(|container| *container.record().main_id() == main.id) {
+                    member.update_or_warn(|record| record.state.ran_before_reboot = record.state.runs > 0);
+                }
             } else if has_run(&main.id) {
                 self.close_pod_of(main).await;
             }

@@ -37,6 +37,10 @@ impl Engine {
     pub(super) fn make_pod_volumes(&self, main: &ContainerRecord) -> io::Result<()> {
         let group = fs_group(main);
         for (medium, path) in self.pod_volumes(main) {
+            // A folder that has outlasted a reboot keeps the owner and the mode that its programs gave it.
+            if main.state.ran_before_reboot && path.exists() {
+                continue;
+            }
             if medium == Medium::Projected {
                 rootfs::mount_secrets_tmpfs(&self.pod_folder(&main.id).join(PROJECTED))?;
             }

@@ -20,7 +20,7 @@ impl Engine {
             return Err(refusal(&container));
         }
         let record = container.record();
-        if !options.force && self.is_in_open_pod(&record) {
+        if !options.force && self.is_in_live_pod(&record) {
             let name = &record.name;
             return Err(EngineError::Conflict(format!(
                 "cannot remove container \"/{name}\": its task still needs it; a forced removal ends the task"

@@ -253,6 +253,10 @@ impl Engine {
                 if record.task.is_some() {
                     self.check_disk(&mount.source).await?;
                 }
+                if creates_source(record, mount) && !Path::new(&mount.source).exists() {
+                    std::fs::create_dir_all(&mount.source)
+                        .map_err(EngineError::file("failed to create", &mount.source))?;
+                }
                 if !Path::new(&mount.source).exists() {
                     return Err(EngineError::Invalid(format!(
                         "invalid mount config for type \"bind\": bind source path does not exist: {}",
@@ -368,6 +372,13 @@ impl Engine {
             uts: of_mode(uts_mode, "uts")?,
         })
     }
+}
+
+/// A Kubernetes pod outlasts a reboot, and the folders that were made for it in `/run` or `/tmp` do not.
+fn creates_source(record: &ContainerRecord, mount: &MountRecord) -> bool {
+    let asked = record.host_config.mounts.iter().find(|point| point.target == mount.destination);
+    let options = asked.and_then(|point| point.bind_options.as_ref());
+    record.setup().is_some() && options.is_some_and(|options| options.create_mountpoint)
 }
 
 /// Mounts below a container's OCI bundle, which exist only while it starts.

@@ -43,6 +43,8 @@ struct Ending {
 pub(crate) struct PodMachine {
     members: Vec<Member>,
     has_facts: bool,
+    /// True from a reboot until the start of a container has opened the pod again.
+    awaits_reopening: bool,
     shared_grace: Option<Duration>,
     /// True if each ordinary container runs to its own end, as in a Job.
     awaits_peers: bool,
@@ -76,6 +78,7 @@ impl PodMachine {
         Some(Box::new(Self {
             members: members.collect(),
             has_facts: false,
+            awaits_reopening: false,
             shared_grace: task.spec.setup().map(|_| task.stop_grace_period()).or(task.deletion_grace),
             awaits_peers: task.spec.restart.is_some_and(|policy| policy.condition != RestartCondition::Any),
             awaits_ports: !has_readiness_probe && !ports_awaited(task).is_empty(),
@@ -110,7 +113,8 @@ impl PodMachine {
                 self.count_failure(at, sentence);
             }
         }
-        if !facts.is_open {
+        self.awaits_reopening = !facts.is_open && facts.can_reopen && self.restarts();
+        if !facts.is_open && !self.awaits_reopening {
             let lost = Exit { code: LOST, cause: String::new() };
             self.end(Some(self.verdict().unwrap_or(lost)), Duration::ZERO);
         }
@@ -333,6 +337,15 @@ impl PodMachine {
     pub(crate) fn exit(&self) -> Option<Exit> {
         let ending = self.ending.as_ref().filter(|ending| ending.closing == Progress::Done)?;
         Some(ending.exit.clone().or_else(|| self.verdict()).unwrap_or_default())
+    }
+
+    pub(crate) fn restarts(&self) -> bool {
+        self.members[MAIN].restarts()
+    }
+
+    /// Whether a reboot has stopped the pod, and none of its containers has been started since.
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.awaits_reopening && !self.members.iter().any(Member::may_run)
     }
 
     pub(crate) fn is_ending(&self) -> bool {

@@ -146,6 +146,10 @@ impl Member {
                 self.step = Step::Failed(Exit { code: LOST, cause: "its container was removed".to_owned() });
             }
             (Process::Exited { exit, .. }, Step::Running) if is_ending => self.step = Step::Ended(exit),
+            (Process::Exited { exit, .. }, Step::Running) if self.is_due_after_reboot(&exit) => {
+                self.streak = 0;
+                self.step = Step::Due;
+            }
             (Process::Exited { exit, at }, Step::Running) => return self.exited(exit, at),
             (Process::Running { health: Some(Health::Unhealthy), .. }, _) => {
                 self.blame("its health check failed".into())
@@ -153,6 +157,28 @@ impl Member {
             _ => {}
         }
         None
+    }
+
+    /// A reboot is no failure of the container, so it causes no delay. Init containers run again, because they may have
+    /// prepared the network or a folder in memory.
+    fn is_due_after_reboot(&self, exit: &Exit) -> bool {
+        let has_completed = self.is_ordinary() && self.is_completion(exit);
+        self.facts.ran_before_reboot && self.restarts() && !has_completed
+    }
+
+    pub(super) fn restarts(&self) -> bool {
+        self.restart.condition != RestartCondition::None
+    }
+
+    fn is_completion(&self, exit: &Exit) -> bool {
+        let may_complete = match self.lifecycle.role {
+            ContainerRole::Init => true,
+            ContainerRole::Sidecar => false,
+            ContainerRole::Main | ContainerRole::Guest | ContainerRole::Peer => {
+                self.restart.condition != RestartCondition::Any
+            }
+        };
+        may_complete && *exit == Exit::default()
     }
 
     /// Trusts an earlier daemon's report about this run, so that a restart of the daemon costs no request.
@@ -173,14 +199,7 @@ impl Member {
             self.streak = 0;
         }
         exit.cause = self.run.fault.take().unwrap_or(exit.cause);
-        let may_complete = match self.lifecycle.role {
-            ContainerRole::Init => true,
-            ContainerRole::Sidecar => false,
-            ContainerRole::Main | ContainerRole::Guest | ContainerRole::Peer => {
-                self.restart.condition != RestartCondition::Any
-            }
-        };
-        if may_complete && exit == Exit::default() {
+        if self.is_completion(&exit) {
             self.step = Step::Ended(exit);
             return None;
         }

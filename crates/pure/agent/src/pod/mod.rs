@@ -24,6 +24,8 @@ use crate::observation::{ContainerFacts, Exit, Health, Observation, Started};
 pub struct PodFacts {
     /// True while the pod's namespaces exist.
     pub is_open: bool,
+    /// True while a Kubernetes pod has its folders on disk. They outlast a reboot, and go when the pod is closed.
+    pub can_reopen: bool,
     /// In the order of the spec.
     pub containers: Vec<RunFacts>,
 }
@@ -34,6 +36,8 @@ pub struct RunFacts {
     /// Number of processes that the container has had.
     pub runs: u32,
     pub process: Process,
+    /// True if the host has gone down during its last run, or since.
+    pub ran_before_reboot: bool,
     pub started_at: Timestamp,
     pub previous_started_at: Timestamp,
     /// Only the containers of Kubernetes pods have these two.
@@ -86,7 +90,7 @@ pub struct Order {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Start it with a fresh root file system.
+    /// Start it with a fresh root file system. After a reboot, create the pod's namespaces first.
     Start,
     /// Run its `post_start` hooks, and record their success in its facts.
     RunHooks,

@@ -15,6 +15,8 @@ use super::*;
 use crate::task::{Effect, TaskEvent};
 use crate::worker::{Effects, Now, Worker};
 
+mod reboots;
+
 const STEP: Duration = Duration::from_millis(100);
 
 struct Host {
@@ -26,7 +28,7 @@ struct Host {
     time: Duration,
     /// Probes that wait for their time.
     probes: Vec<(Duration, Order)>,
-    /// `pull`, `hook`, `leader`, `stop`, and kinds of probes.
+    /// `pull`, `hook`, `leader`, `session`, `stop`, and kinds of probes.
     failing: BTreeSet<&'static str>,
     story: Vec<String>,
     reports: usize,
@@ -49,7 +51,7 @@ impl Host {
         let mut host = Self {
             worker: Worker::default(),
             guard: None,
-            facts: PodFacts { is_open: false, containers: containers.collect() },
+            facts: PodFacts { containers: containers.collect(), ..PodFacts::default() },
             task,
             time: Duration::from_secs(1000),
             probes: Vec::new(),
@@ -75,7 +77,11 @@ impl Host {
                 self.worker.answered(self.time);
             }
             let (now, mut effects) = (self.now(), Effects::new());
-            self.worker.assign(&set, now, &mut effects);
+            if self.failing.contains("session") {
+                self.worker.resume(set, now, &mut effects);
+            } else {
+                self.worker.assign(&set, now, &mut effects);
+            }
             self.worker.due(now, &mut effects);
             for (_, order) in Vec::from_iter(self.probes.extract_if(.., |(due, _)| *due <= now.since_boot)) {
                 let Action::Probe { kind, .. } = order.action else { unreachable!() };
@@ -117,6 +123,7 @@ impl Host {
             }
             Effect::Start => {
                 self.facts.is_open = true;
+                self.facts.can_reopen = self.task.spec.setup().is_some();
                 Some(TaskEvent::Started(Ok(Started::default())))
             }
             Effect::Report(status) => {
@@ -137,6 +144,8 @@ impl Host {
         let (word, process) = match order.action {
             Action::Start => {
                 (facts.runs, facts.started_at) = (facts.runs + 1, at);
+                facts.ran_before_reboot = false;
+                self.facts.is_open |= self.facts.can_reopen;
                 ("start", running(false))
             }
             Action::RunHooks => ("hook", running(!self.failing.contains("hook"))),
@@ -152,6 +161,7 @@ impl Host {
             }
             Action::AwaitPorts | Action::Close => {
                 self.facts.is_open &= order.action != Action::Close;
+                self.facts.can_reopen &= order.action != Action::Close;
                 return Some(self.answer(order, ""));
             }
         };

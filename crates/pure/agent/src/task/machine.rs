@@ -346,7 +346,9 @@ impl TaskMachine {
                     // The task is over, so its container is not started any more.
                     ContainerFacts::Created if self.task.status.state.is_terminal() => self.ended(now, out),
                     // A power failure has undone the record of its start, and may have cut its files short.
-                    ContainerFacts::Created if self.task.status.state == TaskState::Running => {
+                    ContainerFacts::Created
+                        if self.task.status.state == TaskState::Running && !self.outlasts_reboots() =>
+                    {
                         self.phase = Phase::Up;
                         self.exited(&Exit { code: LOST_WITH_HOST, cause: String::new() }, now, out);
                     }

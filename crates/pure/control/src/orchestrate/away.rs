@@ -6,9 +6,10 @@ use skep_model::service::Service;
 use skep_model::task::Task;
 
 use super::ServiceReconciler;
+use crate::census::{is_released, replaces_pods};
 use crate::fit::Vacancies;
 use crate::only_writer::OnlyWriter;
-use crate::volumes::has_home_on_its_node;
+use crate::volumes::{has_home_elsewhere, has_home_on_its_node};
 
 impl ServiceReconciler<'_> {
     /// Whether the task's node is down and the task waits for it: for the failover delay if it is the only writer of
@@ -22,6 +23,11 @@ impl ServiceReconciler<'_> {
             return false;
         }
         if task.slot.is_none() || has_home_on_its_node(view, task) {
+            return true;
+        }
+        // Nothing takes the place of an orphaned pod, so giving it up would gain nothing.
+        let is_orphan = !replaces_pods(service) || is_released(view, task);
+        if is_orphan && !has_home_elsewhere(view, task) {
             return true;
         }
         if let Some(writer) = OnlyWriter::of(view, service, task).filter(|writer| writer.is_shared) {

@@ -1,6 +1,7 @@
 //! Carries out one effect of a task, and sends its results to the worker loop.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,12 +61,21 @@ impl Act {
 
     /// Returns `None` if the task is no pod.
     fn pods(&self) -> Option<Pods> {
-        self.task.spec.pod.as_ref().and_then(|_| self.executor.pods())
+        self.task.spec.pod.as_ref()?;
+        Some(Pods { node_address: self.node_address(), ..self.executor.pods()? })
+    }
+
+    /// Returns `None` unless the task is a Kubernetes pod on the host's network.
+    fn node_address(&self) -> Option<Ipv4Addr> {
+        if self.task.spec.setup().is_none() || !self.task.networks.is_empty() {
+            return None;
+        }
+        Some(self.assignments.borrow().as_ref()?.set.nodes.get(self.task.node_id.as_ref()?)?.vtep)
     }
 
     /// Returns `None` unless the task is a Kubernetes pod.
     fn supply(&self) -> Option<Box<PodSupply>> {
-        let Pods(engine) = self.task.spec.setup().and_then(|_| self.pods())?;
+        let Pods { engine, .. } = self.task.spec.setup().and_then(|_| self.pods())?;
         Some(Box::new(PodSupply { engine, assignments: self.assignments.clone(), task: self.task.clone() }))
     }
 
@@ -86,10 +96,13 @@ impl Act {
                 if let Err(reason) = self.gate.check(&self.task.id, &self.homed).await {
                     return Some(Outcome::Barred(reason));
                 }
-                if let Some(supply) = self.supply()
-                    && let Err(lack) = supply.prepare_start(order.index, id).await
-                {
-                    return Some(Outcome::Lacks(lack));
+                if let Some(supply) = self.supply() {
+                    if supply.has_lost_image(id) {
+                        return Some(Outcome::Barred("its image was lost when the host went down".to_owned()));
+                    }
+                    if let Err(lack) = supply.prepare_start(order.index, id).await {
+                        return Some(Outcome::Lacks(lack));
+                    }
                 }
                 self.start(&own, id).await.map(drop)
             }

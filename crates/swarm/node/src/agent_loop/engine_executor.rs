@@ -325,7 +325,7 @@ impl Executor for EngineExecutor {
 
     async fn observe(&self, task: &Task) -> Observation {
         if task.spec.pod.is_some() {
-            return Pods(self.engine.clone()).observe(task);
+            return Pods::new(self.engine.clone()).observe(task);
         }
         match self.container_of(&task.id) {
             None => Observation::Absent,
@@ -374,7 +374,7 @@ impl Executor for EngineExecutor {
     }
 
     fn pods(&self) -> Option<Pods> {
-        Some(Pods(self.engine.clone()))
+        Some(Pods::new(self.engine.clone()))
     }
 
     fn cpu_time(&self, container_id: &str) -> Option<Duration> {

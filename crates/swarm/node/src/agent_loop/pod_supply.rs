@@ -43,22 +43,26 @@ impl PodSupply {
     pub(super) async fn prepare_host(&self, executor: &dyn Executor) -> Result<(), String> {
         let (setup, values) = self.task.spec.setup().zip(self.values()).ok_or(NO_MANAGER)?;
         let mut images = Vec::new();
-        let mut paths = Vec::new();
         for (container, own) in self.task.spec.containers().zip(&setup.containers) {
             images.push((container.image.as_str(), own.pull));
             images.extend(container.named_images().skip(1).map(|image| (image, PullPolicy::IfNotPresent)));
-            paths.extend(
-                container
-                    .mounts
-                    .iter()
-                    .filter_map(|mount| Some((mount.source.clone(), *own.host_paths.get(&mount.target)?))),
-            );
         }
         images.dedup();
         for (image, policy) in images {
             self.pull(executor, image, policy, values.credentials(setup, image)).await?;
         }
-        for (path, kind) in paths {
+        for index in 0..setup.containers.len() {
+            self.check_host_paths(index).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_host_paths(&self, index: usize) -> Result<(), String> {
+        let own = self.task.spec.setup().and_then(|setup| setup.containers.get(index));
+        let Some((container, own)) = self.task.spec.containers().nth(index).zip(own) else { return Ok(()) };
+        for mount in &container.mounts {
+            let Some(&kind) = own.host_paths.get(&mount.target) else { continue };
+            let path = mount.source.clone();
             let check = move || {
                 check_host_path(&path, kind).map_err(|error| format!("hostPath type check failed: {path}: {error}"))
             };
@@ -88,11 +92,23 @@ impl PodSupply {
         }
     }
 
-    /// Writes the pod's files, and gives the container at `index` the values for its next start.
+    /// Whether a power failure has cut the container's image short. Only a new pod pulls it again.
+    pub(super) fn has_lost_image(&self, container_id: &str) -> bool {
+        let Ok(record) = self.engine.inspect(container_id) else { return false };
+        record.state.ran_before_reboot && self.engine.images().resolve(&record.image_id).is_err()
+    }
+
+    /// Makes again what a reboot has taken, writes the pod's files, and gives the container at `index` the values for
+    /// its next start.
     pub(super) async fn prepare_start(&self, index: usize, container_id: &str) -> Result<(), Lack> {
         let values = self.values().ok_or_else(|| Lack::Files(NO_MANAGER.to_owned()))?;
-        self.project(container_id).await.map_err(Lack::Files)?;
         let record = self.engine.inspect(container_id).map_err(|error| Lack::Files(error.to_string()))?;
+        if !self.engine.is_in_open_pod(&record) && self.engine.can_reopen_pod(&record) {
+            let opened = self.engine.open_pod(record.main_id().as_str()).await;
+            opened.map_err(|error| Lack::Files(format!("cannot create the pod's sandbox: {error}")))?;
+        }
+        self.check_host_paths(index).await.map_err(Lack::Files)?;
+        self.project(container_id).await.map_err(Lack::Files)?;
         let run = values.run(&self.task, index, &record.config.user).map_err(Lack::Setting)?;
         self.engine.set_run_values(container_id, run);
         Ok(())
@@ -140,7 +156,7 @@ impl PodSupply {
 
     async fn watch_disk(&self, main_id: &str, events: mpsc::Sender<TaskEvent>) {
         let has_limits = self.task.spec.setup().is_some_and(|setup| setup.has_disk_limits());
-        while has_limits && self.engine.inspect(main_id).is_ok_and(|main| self.engine.is_in_open_pod(&main)) {
+        while has_limits && self.engine.inspect(main_id).is_ok_and(|main| self.engine.is_in_live_pod(&main)) {
             tokio::time::sleep(DISK_PERIOD).await;
             let engine = self.engine.clone();
             let task_id = self.task.id.clone();

@@ -59,20 +59,30 @@ fn place_setup(task: &Task, index: usize) -> Option<Box<PlaceSetup>> {
     }))
 }
 
-pub(crate) struct Pods(pub(super) Engine);
+pub(crate) struct Pods {
+    pub(super) engine: Engine,
+    /// A Kubernetes pod on the host's network has this address as its own.
+    pub(super) node_address: Option<Ipv4Addr>,
+}
 
 impl Pods {
+    pub(super) fn new(engine: Engine) -> Self {
+        Self { engine, node_address: None }
+    }
+
     /// In the order of the spec.
     fn records(&self, task: &Task) -> Vec<Option<Arc<ContainerRecord>>> {
-        let all = self.0.containers_of_task(task.id.as_str());
+        let all = self.engine.containers_of_task(task.id.as_str());
         let named =
             |name: &str| all.iter().find(|record| record.pod().is_some_and(|place| place.name == name)).cloned();
         task.spec.lifecycles().map(|lifecycle| named(&lifecycle.name)).collect()
     }
 
     fn facts(&self, records: &[Option<Arc<ContainerRecord>>]) -> PodFacts {
+        let first = records.iter().flatten().next();
         PodFacts {
-            is_open: records.iter().flatten().next().is_some_and(|record| self.0.is_in_open_pod(record)),
+            is_open: first.is_some_and(|record| self.engine.is_in_open_pod(record)),
+            can_reopen: first.is_some_and(|record| self.engine.can_reopen_pod(record)),
             containers: records
                 .iter()
                 .map(|record| record.as_deref().map(records::run_facts).unwrap_or_default())
@@ -87,14 +97,15 @@ impl Pods {
     }
 
     pub(super) async fn open(&self, main_id: &str) -> Result<Started, String> {
-        self.0.open_pod(main_id).await.map_err(|error| format!("{START_FAILED}: {error}"))?;
-        self.0.inspect(main_id).map(|main| records::started(&main)).map_err(|error| error.to_string())
+        self.engine.open_pod(main_id).await.map_err(|error| format!("{START_FAILED}: {error}"))?;
+        self.engine.inspect(main_id).map(|main| records::started(&main)).map_err(|error| error.to_string())
     }
 
     /// Sends the pod's facts now and after each change, until its containers are removed.
     pub(super) async fn watch(&self, task: &Task, events: mpsc::Sender<TaskEvent>) {
-        let (_, mut happened) = self.0.events().subscribe(None);
-        let checked = self.records(task).into_iter().flatten().map(|record| self.0.health_changes(record.id.as_str()));
+        let (_, mut happened) = self.engine.events().subscribe(None);
+        let checked =
+            self.records(task).into_iter().flatten().map(|record| self.engine.health_changes(record.id.as_str()));
         let mut checks = futures_util::stream::select_all(checked);
         let mut sent = None;
         loop {
@@ -125,12 +136,12 @@ impl Pods {
     }
 
     pub(super) async fn close(&self, main_id: &str) {
-        self.0.close_pod(main_id).await;
+        self.engine.close_pod(main_id).await;
     }
 
     /// Returns the container if it is still in the run that the order is about.
     fn in_run(&self, order: &Order) -> Option<Arc<ContainerRecord>> {
-        let record = self.0.inspect(&order.container_id).ok()?;
+        let record = self.engine.inspect(&order.container_id).ok()?;
         (record.state.runs == order.run && record.state.status == Status::Running).then_some(record)
     }
 
@@ -143,7 +154,7 @@ impl Pods {
             }
             tokio::time::sleep(REQUEST_PAUSE).await;
         }
-        self.0.run_post_start(&order.container_id, hooks).await.map_err(|error| error.to_string())
+        self.engine.run_post_start(&order.container_id, hooks).await.map_err(|error| error.to_string())
     }
 
     /// Sends the requests among the `pre_stop` hooks, and returns the rest of the grace period.
@@ -171,12 +182,15 @@ impl Pods {
 
     async fn test(&self, record: &ContainerRecord, test: &ProbeTest, timeout: Duration) -> Result<(), Failure> {
         match test {
-            ProbeTest::Command(command) => Ok(self.0.run_probe(record.id.as_str(), command, timeout).await?),
-            ProbeTest::Network { port, on_loopback, protocol } => {
-                self.dial(record, *port, on_loopback.then_some(Ipv4Addr::LOCALHOST), protocol, timeout).await
+            ProbeTest::Command(command) => Ok(self.engine.run_probe(record.id.as_str(), command, timeout).await?),
+            ProbeTest::Network { port, on_loopback: false, protocol } => {
+                self.dial_pod(record, *port, protocol, timeout).await
+            }
+            ProbeTest::Network { port, on_loopback: true, protocol } => {
+                dial(record, (Ipv4Addr::LOCALHOST, *port).into(), protocol, timeout).await
             }
             ProbeTest::Remote { address, port, protocol } => {
-                self.dial(record, *port, Some(*address), protocol, timeout).await
+                dial(record, (*address, *port).into(), protocol, timeout).await
             }
         }
     }
@@ -195,26 +209,56 @@ impl Pods {
 
     /// Counts all containers, because a sidecar's probe often depends on the program beside it.
     fn time_frozen(&self, task: &Task) -> Duration {
-        task.status.container_ids().map(|id| self.0.time_frozen(id)).sum()
+        task.status.container_ids().map(|id| self.engine.time_frozen(id)).sum()
     }
 
-    /// Connects from inside the pod, because the host has no route into an overlay.
-    async fn dial(
+    /// Connects to the pod's own address. On the host's network 127.0.0.1 comes second, because release 0.2 asked only
+    /// there.
+    async fn dial_pod(
         &self,
         record: &ContainerRecord,
         port: u16,
-        address: Option<Ipv4Addr>,
         protocol: &ProbeProtocol,
         timeout: Duration,
     ) -> Result<(), Failure> {
-        let main = self.0.inspect(record.main_id().as_str())?;
+        let at = |address: Ipv4Addr| dial(record, (address, port).into(), protocol, timeout);
+        if let Some(node) = self.node_address
+            && has_address(record, node).await
+        {
+            let first = match at(node).await {
+                Err(error) if is_unreached(&error) || error.downcast_ref().is_some_and(BadStatus::blames_client) => {
+                    error
+                }
+                verdict => return verdict,
+            };
+            return at(Ipv4Addr::LOCALHOST).await.map_err(|second| if is_unreached(&second) { first } else { second });
+        }
+        let main = self.engine.inspect(record.main_id().as_str())?;
         let own = main.sandbox.iter().flat_map(|sandbox| &sandbox.endpoints).find_map(|endpoint| endpoint.ipv4());
-        let address = address.or(own).unwrap_or(Ipv4Addr::LOCALHOST);
-        // A wait for a thread of this daemon must not count against the probe.
-        let socket = socket_in(record).await?;
-        let exchange = ask(record, socket, (address, port).into(), protocol.clone());
-        tokio::time::timeout(timeout, exchange).await.map_err(|_| format!("no answer within {timeout:?}"))?
+        at(own.unwrap_or(Ipv4Addr::LOCALHOST)).await
     }
+}
+
+/// A node behind NAT may be known by an address that none of its interfaces has.
+async fn has_address(record: &ContainerRecord, address: Ipv4Addr) -> bool {
+    socket_in(record).await.and_then(|socket| socket.bind((address, 0).into())).is_ok()
+}
+
+fn is_unreached(error: &Failure) -> bool {
+    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+/// Connects from inside the pod, because the host has no route into an overlay.
+async fn dial(
+    record: &ContainerRecord,
+    peer: SocketAddr,
+    protocol: &ProbeProtocol,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    // A wait for a thread of this daemon must not count against the probe.
+    let socket = socket_in(record).await?;
+    let exchange = ask(record, socket, peer, protocol.clone());
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| format!("no answer within {timeout:?}"))?
 }
 
 /// Makes a probe's request. Only those of Kubernetes pods follow redirects.

@@ -43,6 +43,7 @@ pub(super) fn run_facts(record: &ContainerRecord) -> RunFacts {
     RunFacts {
         container_id: record.id.to_string(),
         runs: state.runs,
+        ran_before_reboot: state.ran_before_reboot,
         process,
         started_at: state.started_at,
         previous_started_at: state.previous_started_at,

@@ -8,7 +8,7 @@ use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::Volume;
 use skep_model::workload::{
-    JobOutcome, JobRules, OrdinalRules, PodCount, RolloutPhase, RolloutStrategy, WorkloadRules,
+    JobOutcome, JobRules, OrdinalRules, PodCount, Remains, RolloutPhase, RolloutStrategy, WorkloadRules,
 };
 use skep_store::{Batch, Store, View};
 
@@ -97,6 +97,10 @@ impl<'a> Decision<'a> {
 
     fn judge(&self) -> Holds {
         let Some(workload) = &self.service.spec.workload else { return Ok(()) };
+        if let Some(remains @ (Remains::Pods | Remains::ReleasedPods)) = workload.remains {
+            require(!self.has_created && self.released.is_empty(), "starts a pod after its deletion")?;
+            return require(remains != Remains::Pods || self.given_up.is_empty(), "stops an orphan");
+        }
         match (workload.rules, self.service.spec.mode) {
             (WorkloadRules::Lasting(rules), Mode::Replicated { replicas }) => match rules.ordinals {
                 Some(order) => self.stateful_set(order, replicas),

@@ -29,6 +29,15 @@ impl TaskMachine {
         matches!(self.phase, Phase::Up | Phase::Leaving | Phase::Stopping)
     }
 
+    /// Only a Kubernetes pod starts again in place. The leader replaces the task of a Swarm service.
+    pub(super) fn outlasts_reboots(&self) -> bool {
+        self.task.spec.setup().is_some() && self.pod.as_ref().is_some_and(|pod| pod.restarts())
+    }
+
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.is_dormant())
+    }
+
     pub(super) fn pod_wants_to_start(&self) -> bool {
         let is_live = self.phase == Phase::Up && !self.task.status.state.is_terminal();
         is_live && self.pod.as_ref().is_some_and(|pod| pod.wants_to_start())
@@ -72,6 +81,10 @@ impl TaskMachine {
     pub(super) fn advance_pod(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         let is_up = self.is_pod_up();
         let Some(pod) = self.pod.as_mut().filter(|pod| is_up && pod.has_facts()) else { return };
+        // The leader may know of an end that a power failure has kept from this host's disk.
+        if pod.is_dormant() && self.task.status.state.is_terminal() {
+            pod.stop(Duration::ZERO);
+        }
         out.extend(pod.advance(now).into_iter().map(Effect::Pod));
         if let Some((container, pid)) = self.task.status.container.as_mut().zip(pod.main_pid()) {
             container.pid = pid;

@@ -87,6 +87,16 @@ fn orphans_keep_their_claims_and_are_not_replaced() {
 }
 
 #[test]
+fn an_orphan_waits_for_its_node_although_another_has_room() {
+    let mut web = Web::new("ReplicaSet", json!({}));
+    let pod = web.task(&web.names("pods")[0]);
+    web.delete("Orphan");
+    web.cut_off(pod.node_id.as_ref().unwrap());
+    while web.cluster.tick() {}
+    assert!(web.cluster.view().task(&pod.id).unwrap().is_wanted());
+}
+
+#[test]
 fn an_orphan_on_a_node_that_is_down_keeps_its_name() {
     let mut web = Web::new("StatefulSet", json!({}));
     let old = web.task("web-0");
