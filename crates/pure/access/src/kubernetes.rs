@@ -23,9 +23,8 @@ pub use self::user::User;
 
 /// Limit of the combinations of verb, group, resource and name that somebody who is no admin grants at once.
 const MAX_GRANTED_ACTIONS: usize = 10_000;
-/// Limits of an impersonated user.
+/// Limit of an impersonated user's name, which the audit log repeats.
 const MAX_USER_BYTES: usize = 512;
-const MAX_GROUPS: usize = 64;
 
 /// Returns the user's rules in a namespace, or with an empty one those for the whole cluster.
 pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
@@ -37,8 +36,8 @@ pub fn impersonate(view: &View, sender: &User, name: &str, groups: &[String]) ->
     if role_in(view, sender, "") != Role::Admin {
         return Err(format!("User {:?} cannot impersonate: it needs the role admin", sender.name()));
     }
-    if !(1..=MAX_USER_BYTES).contains(&name.len()) || groups.len() > MAX_GROUPS {
-        return Err(format!("impersonate a user of 1 to {MAX_USER_BYTES} bytes, with at most {MAX_GROUPS} groups"));
+    if !(1..=MAX_USER_BYTES).contains(&name.len()) {
+        return Err(format!("impersonate a user of 1 to {MAX_USER_BYTES} bytes"));
     }
     let mut groups = match name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':')) {
         Some((namespace, name)) if groups.is_empty() => {
@@ -46,7 +45,10 @@ pub fn impersonate(view: &View, sender: &User, name: &str, groups: &[String]) ->
         }
         _ => groups.to_vec(),
     };
-    groups.retain(|group| group != user::AUTHENTICATED);
+    let implied = if name == "system:anonymous" { "system:unauthenticated" } else { user::AUTHENTICATED };
+    if !groups.iter().any(|group| group == implied) {
+        groups.push(implied.to_owned());
+    }
     let role = view.get::<skep_model::access::Token>(name).map(|token| token.spec.role.clone());
     Ok(User::Impersonated { name: name.to_owned(), groups, role })
 }

@@ -34,12 +34,13 @@ fn the_port_follows_settings_roles_and_the_root_and_needs_a_token() {
     }
     cluster.says("get -k https://$NODE1:6443/api/v1/secrets", r#""code":401"#);
     cluster.says("openssl s_client -connect $NODE1:6443 </dev/null | openssl x509 -noout -purpose", "SSL client : No");
-    cluster.sh("kubectl --as ada get pods").fails("does not impersonate");
+    cluster.sh("kubectl --as ada get pods").fails(r#"User "ada" cannot"#);
 
     cluster.sh("skep kubeconfig --role read-only >viewer").ok();
     for command in ["get secrets", "create configmap a", "get --raw /api/v1/namespaces/default/pods/a/exec"] {
         cluster.sh(&format!("kubectl --kubeconfig viewer {command}")).fails(r#"User "kubectl-1" cannot"#);
     }
+    cluster.sh("kubectl --kubeconfig viewer --as ada get pods").fails("cannot impersonate");
     let mut watch = Following::start(cluster.command(&["--kubeconfig", "viewer", "get", "namespaces", "--watch"]));
     watch.await_text("default");
     cluster.sh("kubectl create namespace shop").ok();
@@ -111,4 +112,39 @@ fn a_watch_that_is_cut_inside_a_batch_resumes_on_another_manager() {
     cluster.write("maps.yaml", &String::from_iter(maps));
     cluster.sh("kubectl create -f maps.yaml & kubectl --server https://$NODE2:6443 create -f maps.yaml; wait $!").ok();
     cluster.soon("kubectl get configmaps -l a=b -o name | wc -l", "40");
+}
+
+const SCALED_BY_MEMORY: &str = "
+{apiVersion: v1, kind: ResourceQuota, metadata: {name: small}, spec: {hard: {pods: 2}}}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: web}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}
+  maxReplicas: 5
+  metrics: [{type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 4Ki}}}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, annotations: {skep.scale.warm-up: 0s}}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{name: web, image: busybox, command: [sleep, 1d], volumeMounts: [{name: a, mountPath: /a}]}]
+      volumes: [{name: a, projected: {sources: [{serviceAccountToken: {audience: vault, path: token}}]}}]
+";
+
+#[test]
+fn pods_grow_by_their_memory_up_to_the_quota_and_get_a_token_for_an_audience() {
+    let cluster = Cluster::new(1, 1);
+    cluster.apply(SCALED_BY_MEMORY);
+    cluster.soon("skep service explain default_web", "than the ResourceQuota");
+    cluster.soon("kubectl get deployment web", "2/2");
+    cluster.says("kubectl exec deployment/web -- cat /a/token | tee token", "skep-for.");
+    cluster.sh("kubectl --token $(cat token) get --raw /version").fails("logged in");
+    cluster.sh("kubectl wait --for condition=established crd/certificates.cert-manager.io").ok();
 }

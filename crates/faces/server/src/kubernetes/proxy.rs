@@ -99,6 +99,9 @@ fn address_to_pod(request: &mut Request, pod: &PodPort, path: &ProxyPath<'_>, qu
     let is_upgrade = headers.contains_key(names::UPGRADE);
     remove_hop_by_hop(headers, is_upgrade);
     headers.remove(names::AUTHORIZATION);
+    for name in Vec::from_iter(headers.keys().filter(|name| name.as_str().starts_with("impersonate-")).cloned()) {
+        headers.remove(name);
+    }
     // The links of a compressed page could not be rewritten.
     headers.remove(names::ACCEPT_ENCODING);
     // HTTP/2 has a header for each cookie, and HTTP/1.1 one for all.

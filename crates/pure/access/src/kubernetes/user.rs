@@ -26,10 +26,7 @@ impl User {
     pub fn groups(&self) -> Vec<String> {
         let mut groups = match self {
             Self::Person { .. } => Vec::new(),
-            Self::Impersonated { name, groups, .. } if name == "system:anonymous" => {
-                return [groups.as_slice(), &["system:unauthenticated".to_owned()]].concat();
-            }
-            Self::Impersonated { groups, .. } => groups.clone(),
+            Self::Impersonated { groups, .. } => return groups.clone(),
             Self::Account { namespace, .. } => {
                 vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
             }

@@ -148,3 +148,20 @@ fn a_client_adds_conditions_but_cannot_make_a_workload_look_ready() {
 fn an_object_of_a_refused_kind_is_not_found_when_it_is_deleted() {
     assert_eq!(Cluster::new().delete("mutatingwebhookconfigurations", "", "hook").unwrap_err().code(), 404);
 }
+
+#[test]
+fn a_built_in_kind_has_a_definition_that_gives_way_to_a_charts() {
+    let mut cluster = Cluster::new();
+    let name = "certificates.cert-manager.io";
+    let derived = cluster.get(custom::DEFINITIONS, "", name).unwrap();
+    assert_eq!(derived["status"]["conditions"][1]["type"], "Established");
+    let mut own = derived.clone();
+    own["metadata"] = json!({"name": name});
+    let creation = cluster.request(custom::DEFINITIONS, "", "", Verb::Create(own.clone()));
+    let update = cluster.request(custom::DEFINITIONS, "", name, Verb::Replace(own));
+    for request in [creation, update] {
+        assert_ne!(cluster.run(&request).unwrap()["metadata"]["uid"], derived["metadata"]["uid"]);
+        cluster.delete(custom::DEFINITIONS, "", name).unwrap();
+        assert_eq!(cluster.get(custom::DEFINITIONS, "", name).unwrap(), derived);
+    }
+}

@@ -197,7 +197,7 @@ fn the_table_shows_the_progress_of_init_containers_and_crashes() {
     }
 }
 
-fn input(cluster: &Cluster) -> PodInput {
+pub(super) fn input(cluster: &Cluster) -> PodInput {
     let task = task(cluster);
     assignments(cluster.view(), task.node_id.as_ref().unwrap()).pod_inputs[&task.id].clone()
 }

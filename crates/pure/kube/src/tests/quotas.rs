@@ -44,7 +44,10 @@ fn a_quota_refuses_growth_beyond_it() {
     let spec = json!({"schedule": "@yearly", "jobTemplate": {"spec": {"template": template}}});
     let idle = json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "idle"}, "spec": spec});
     cluster.apply(&idle.to_string()).unwrap();
-    assert!(cluster.warnings[0].contains("does not hold them back"));
+    let autoscaler = "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web}, spec:
+        {scaleTargetRef: {kind: Deployment, name: web}, minReplicas: 3, maxReplicas: 5, metrics: [
+        {type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 1Mi}}}]}}";
+    assert!(cluster.apply(autoscaler).unwrap_err().message().contains("exceeded quota"));
     cluster.delete("limitranges", "default", "usual").unwrap();
     let mut scale =
         |count: u32| cluster.patch("deployments/scale", "default", "web", json!({"spec": {"replicas": count}}));

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use skep_access::kubernetes::{User, impersonate, user_of_token};
 
 use crate::json::Json;
 use crate::testing::Cluster;
@@ -62,7 +63,7 @@ fn a_controller_of_all_namespaces_publishes_ports_and_routes() {
     for (binding, refusal) in [("RoleBinding", Some(403)), ("ClusterRoleBinding", None)] {
         let mut cluster = Cluster::new();
         cluster.apply(&MANIFEST.replace("RoleBinding", binding).replace("view", "edit")).unwrap();
-        cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+        cluster.user = User::Account { namespace: "default".into(), name: "ci".into() };
         assert_eq!(published.map(|object| cluster.apply(object).err().map(|status| status.code())), [refusal; 2]);
     }
 }
@@ -82,7 +83,7 @@ kind: Ingress
 metadata: {name: web, annotations: {nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8}}
 spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}";
     cluster.apply(objects).unwrap();
-    cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+    cluster.user = User::Account { namespace: "default".into(), name: "ci".into() };
     let mut patch = |patch| cluster.patch("ingresses/status", "default", "web", patch);
     let status = json!({"loadBalancer": {"ingress": [{"hostname": "edge.example.com"}]}});
     assert_eq!(patch(json!({"status": status})).unwrap()["status"], status);
@@ -90,17 +91,58 @@ spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}";
 }
 
 #[test]
-fn a_controller_makes_namespaces_and_hardened_pods() {
+fn a_controller_makes_labelled_namespaces_and_hardened_pods() {
     let mut cluster = Cluster::new();
     cluster.apply(&MANIFEST.replace("RoleBinding", "ClusterRoleBinding").replace("view", "maker")).unwrap();
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: maker},
         rules: [{apiGroups: ['', apps], resources: [namespaces, deployments], verbs: [create, patch]}]}";
     cluster.apply(role).unwrap();
-    cluster.user = skep_access::kubernetes::User::Account { namespace: "default".into(), name: "ci".into() };
+    cluster.user = User::Account { namespace: "default".into(), name: "ci".into() };
     cluster.apply(&super::plain("Namespace", "", "tenant")).unwrap();
+    cluster.patch("namespaces", "", "tenant", json!({"metadata": {"labels": {"team": "a"}}})).unwrap();
     for (capability, refusal) in [("NET_RAW", Some(403)), ("NET_BIND_SERVICE", None)] {
         let container = json!({"securityContext": {"capabilities": {"drop": ["ALL"], "add": [capability]}}});
         let outcome = cluster.apply(&super::deployment("tenant", "web", container).to_string());
         assert_eq!(outcome.err().map(|status| status.code()), refusal);
     }
+}
+
+#[test]
+fn a_token_for_an_audience_is_valid_only_there() {
+    let mut cluster = Cluster::new();
+    cluster.apply(MANIFEST).unwrap();
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {serviceAccountName: ci,
+        containers: [{name: main, image: busybox, volumeMounts: [{name: a, mountPath: /a}]}],
+        volumes: [{name: a, projected: {sources: [{serviceAccountToken: {audience: vault, path: token}}]}}]}}";
+    cluster.apply(pod).unwrap();
+    cluster.settle();
+    let projected = String::from_utf8(super::pods::input(&cluster).tokens_by_audience["vault"].0.clone()).unwrap();
+    let request = Verb::Create(json!({"spec": {"audiences": ["vault"]}}));
+    let requested = cluster.send("serviceaccounts/token", "default", "ci", request).unwrap();
+    let tokens = [projected.as_str(), requested["status"]["token"].text()];
+    let is_valid = |cluster: &mut Cluster, token: &str, audiences: &[&str]| {
+        review(cluster, "tokenreviews", &json!({"token": token, "audiences": audiences}))["authenticated"].is_true()
+    };
+    for token in tokens {
+        assert_eq!(user_of_token(cluster.view(), token, cluster.now), None);
+        assert!(is_valid(&mut cluster, token, &["vault"]));
+        assert!(!is_valid(&mut cluster, token, &["other"]) && !is_valid(&mut cluster, token, &[]));
+    }
+    cluster.delete("serviceaccounts", "default", "ci").unwrap();
+    assert_eq!(tokens.map(|token| is_valid(&mut cluster, token, &["vault"])), [false; 2]);
+}
+
+#[test]
+fn only_an_admin_impersonates_and_has_only_that_users_rights() {
+    let mut cluster = Cluster::new();
+    cluster.apply(MANIFEST).unwrap();
+    let admin = cluster.user.clone();
+    let spec = json!({"resourceAttributes": {"namespace": "default", "verb": "get", "resource": "pods"}});
+    for (name, is_allowed) in [(USER, true), ("stranger", false)] {
+        cluster.user = impersonate(cluster.view(), &admin, name, &[]).unwrap();
+        assert_eq!(review(&mut cluster, "selfsubjectaccessreviews", &spec)["allowed"], is_allowed);
+        assert_eq!(cluster.delete("secrets", "default", "ci").unwrap_err().code(), 403);
+    }
+    cluster.act_as("operator:default");
+    assert!(impersonate(cluster.view(), &cluster.user, USER, &[]).is_err());
 }

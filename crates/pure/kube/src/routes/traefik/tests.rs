@@ -160,3 +160,43 @@ fn forward_auth_finds_a_namespace_that_comes_later() {
     let set = cluster.view().get::<RouteSet>("middlewares/default/a").unwrap().spec;
     assert_eq!(set.called["sso.test"].service, "test/sso");
 }
+
+#[test]
+fn only_an_admin_changes_what_issues_a_shared_certificate() {
+    let mut cluster = Cluster::new();
+    let objects = "
+{apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: own}, spec: {ca: {secretName: ca}}}
+---
+{apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: all},
+  spec: {secretName: all, dnsNames: [a.test], issuerRef: {name: own}}}";
+    cluster.apply(objects).unwrap();
+    let owner = cluster.apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: owner}}").unwrap();
+    let owned = json!({"metadata": {"ownerReferences": [crate::meta::owner_reference(&owner)]}});
+    cluster.patch("certificates", "default", "all", owned).unwrap();
+    put(&mut cluster, "TLSStore", "default", "defaultCertificate: {secretName: all}").unwrap();
+    cluster.act_as("operator:default");
+    cluster.apply(objects).unwrap();
+    cluster.apply(&objects.replace("own", "other").replace("all", "one")).unwrap();
+    for answer in [
+        cluster.apply(&objects.replace("secretName: ca", "secretName: mine")),
+        cluster.apply(&objects.replace("secretName: all", "secretName: mine")),
+        cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {tls.crt: x}}"),
+        cluster.delete("issuers", "default", "own"),
+        cluster.delete("certificates", "default", "all"),
+        cluster.delete("configmaps", "default", "owner"),
+    ] {
+        assert_eq!(answer.map_err(|status| status.code()), Err(403));
+    }
+}
+
+#[test]
+fn a_missing_part_has_an_event_until_it_comes() {
+    let mut cluster = Cluster::new();
+    let events = |cluster: &Cluster| Value::from(cluster.list("events", "default")).to_string();
+    put(&mut cluster, "IngressRoute", "admin", ADMIN_ROUTE).unwrap();
+    assert!(events(&cluster).contains("no Middleware default-all"));
+    put(&mut cluster, "Middleware", "all", "basicAuth: {secret: users}").unwrap();
+    assert!(events(&cluster).contains("no Secret users"));
+    cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {any: 'a:{SHA}b'}}").unwrap();
+    assert_eq!(events(&cluster), "[]");
+}

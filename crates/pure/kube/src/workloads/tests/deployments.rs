@@ -116,3 +116,19 @@ fn a_stalled_rollout_grows_in_proportion() {
     web.change(json!({"replicas": 30}));
     assert_eq!(["one", "bad"].map(|image| web.images().matches(image).count()), [20, 13]);
 }
+
+#[test]
+fn an_autoscaler_follows_memory_beside_cpu() {
+    let mut web = Web::new("Deployment", json!({}));
+    let autoscaler = "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web}, spec:
+        {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: 5, metrics: [
+        {type: Resource, resource: {name: memory, target: {type: Utilization, averageUtilization: 80}}},
+        {type: Resource, resource: {name: cpu, target: {type: AverageValue, averageValue: 300m}}}]}}";
+    web.cluster.apply(autoscaler).unwrap();
+    assert!(web.cluster.warnings.concat().contains("cannot follow memory"));
+    let mut template = template("one", "Always");
+    template["spec"]["containers"][0]["resources"]["requests"]["memory"] = "100M".into();
+    web.change(json!({"template": template}));
+    let labels = &web.cluster.view().find_service("default_web").unwrap().spec.labels;
+    assert_eq!([&labels["skep.scale.cpu"], &labels["skep.scale.memory"]], ["0.3", "80000000"]);
+}

@@ -116,3 +116,27 @@ fn a_failure_policy_ignores_disruptions_and_ends_the_job_at_an_exit_code() {
         assert_eq!(web.reason(), reason);
     }
 }
+
+#[test]
+fn only_a_suspended_job_is_placed_anew() {
+    let mut web = Web::new("Job", json!({"suspend": true}));
+    let mut patch = |spec: Value| web.cluster.patch("jobs", "default", "web", json!({"spec": spec}));
+    let on = |node: &str| json!({"spec": {"nodeSelector": {"kubernetes.io/hostname": node}}});
+    assert_eq!(patch(json!({"template": template("two", "Never")})).unwrap_err().code(), 422);
+    patch(json!({"suspend": false, "template": on("node3")})).unwrap();
+    assert_eq!(patch(json!({"template": on("node2")})).unwrap_err().code(), 422);
+    web.pass(0);
+    assert_eq!(web.cluster.list("pods", "default")[0]["spec"]["nodeName"], "node3");
+}
+
+#[test]
+fn a_run_waits_for_room_in_the_quota() {
+    let mut web = Web::new("CronJob", json!({"schedule": "* * * * *"}));
+    web.cluster.apply("{apiVersion: v1, kind: ResourceQuota, metadata: {name: a}, spec: {hard: {cpu: 500m}}}").unwrap();
+    (0..3).for_each(|_| web.pass(60));
+    assert_eq!([web.names("jobs").len(), web.names("pods").len()], [3, 2]);
+    let events = web.cluster.list("events", "default");
+    assert!(events.iter().any(|event| event["message"].text().contains("exceed the ResourceQuota")));
+    web.end_pods(TaskState::Complete);
+    assert_eq!(web.names("pods").len(), 3);
+}
