@@ -5,6 +5,7 @@
 
 pub mod fetch;
 mod pace;
+pub mod replication;
 pub mod round;
 pub mod standby;
 #[cfg(test)]
@@ -39,6 +40,9 @@ pub fn next_step(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> Option<
         return Some(Step::EndStandby);
     }
     let for_duty = match &order.duty {
+        // `replication` takes that folder away, and only then can another copy have its place.
+        _ if disk.volumes.get(name).is_some_and(|volume| volume.is_replicated) => None,
+
         Duty::Keep { epoch, origin: Some(origin), labels, .. } => {
             settle(name, order.marker(*epoch), origin, labels, disk)
         }
@@ -102,6 +106,11 @@ pub fn may_use(name: &str, order: Option<&VolumeOrder>, found: Option<&Marker>) 
     let Some(order @ VolumeOrder { duty: Duty::Keep { epoch, origin, .. }, .. }) = order else {
         return Err(format!("the data of the volume {name} is on another node"));
     };
+    if order.replication.copy.is_some() && (order.is_sealed() || found != Some(&order.marker(*epoch))) {
+        return Err(format!(
+            "the replicated volume {name} is not ready on this node; `skep volume inspect {name}` says why"
+        ));
+    }
     if order.is_sealed() {
         return Err(format!("the volume {name} is being moved to another node"));
     }

@@ -227,6 +227,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     stop_after(&spec.labels)?;
     check_scope(spec)?;
     crate::backup::policy::check(spec)?;
+    crate::volume::replication::labels::check(spec)?;
     if failover_delay(&spec.labels)?.is_some() && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
         return invalid(format!(
             "label {FAILOVER_DELAY_LABEL}: the tasks of a global service never fail over; remove it"

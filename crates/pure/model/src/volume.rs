@@ -12,6 +12,7 @@ mod host;
 pub mod mounts;
 pub mod occupancy;
 mod order;
+pub mod replication;
 pub mod search;
 mod standby;
 pub mod twins;
@@ -25,11 +26,12 @@ pub use self::host::{
     Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy,
 };
 pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
+use self::replication::Replication;
 pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};
 
 /// Time for which a spent copy is kept, so that a user can notice a mistake.
-const SPENT_KEPT: Duration = Duration::from_hours(24);
+pub const SPENT_KEPT: Duration = Duration::from_hours(24);
 
 /// Spec of the resource that has the volume's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub struct VolumeStatus {
     /// imports again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_provisional: bool,
+    #[serde(default, skip_serializing_if = "Replication::is_empty")]
+    pub replication: Replication,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,6 +216,7 @@ impl VolumeStatus {
     pub fn settle(&mut self, node: NodeId, origin: Origin) {
         self.standby = None;
         self.is_provisional = false;
+        self.replication.end();
         self.home = Home::Node { node, epoch: self.next_epoch(), origin: Some(origin) };
     }
 
@@ -224,7 +229,9 @@ impl VolumeStatus {
 
     /// Gives the data up. Its hosts set their copies aside, and keep them.
     pub fn forget(&mut self) {
-        *self = Self { home: Home::Forgotten, last_epoch: self.last_epoch, ..Self::default() };
+        self.replication.end();
+        let replication = std::mem::take(&mut self.replication);
+        *self = Self { home: Home::Forgotten, last_epoch: self.last_epoch, replication, ..Self::default() };
     }
 
     /// Returns the home's copy and the standby's, to be kept for a day when a command replaces or gives up the data.
@@ -232,7 +239,24 @@ impl VolumeStatus {
         let Home::Node { node, epoch, .. } = &self.home else { return Vec::new() };
         let standby = self.standby.iter().map(|standby| (&standby.node, standby.epoch));
         let copies = standby.chain([(node, *epoch)]);
-        copies.map(|(node, epoch)| SpentCopy::for_a_day(node.clone(), &spec.marker(epoch), now)).collect()
+        let folders = copies.map(|(node, epoch)| SpentCopy::for_a_day(node.clone(), &spec.marker(epoch), now));
+        folders.chain(self.block_copies_as_spent(now)).collect()
+    }
+
+    /// The home's block copy is kept for a day. The second adds nothing to it, and goes as soon as it may.
+    pub fn block_copies_as_spent(&self, now: Timestamp) -> Vec<SpentCopy> {
+        let Some(pair) = &self.replication.pair else { return Vec::new() };
+        let spent = pair.sides().map(|side| {
+            let may_be_newest = *side == pair.home || pair.phase.is_undecided();
+            let kept_until = if may_be_newest { now.plus(SPENT_KEPT) } else { now };
+            SpentCopy { node: side.node.clone(), key: side.key.clone(), kept_until: Some(kept_until) }
+        });
+        spent.collect()
+    }
+
+    /// Whether its tasks are stopped for the last round of a move or a conversion.
+    pub fn is_pausing(&self) -> bool {
+        self.moving.as_ref().is_some_and(Move::is_finishing) || self.replication.is_finishing_conversion()
     }
 
     /// Has `node` remove a copy that it has set aside.

@@ -117,7 +117,7 @@ mod tests {
     }
 
     fn order(duty: Duty) -> VolumeOrder {
-        VolumeOrder { id: VolumeId::from_bits(1), duty, discard: BTreeSet::new() }
+        VolumeOrder::new(VolumeId::from_bits(1), duty)
     }
 
     fn standby(from: Option<NodeId>, group: &[&str], every: Duration) -> VolumeOrder {

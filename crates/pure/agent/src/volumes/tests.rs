@@ -13,7 +13,7 @@ fn marker(epoch: u64) -> Marker {
 }
 
 fn order(duty: Duty) -> VolumeOrder {
-    VolumeOrder { id: VolumeId::from_bits(1), duty, discard: BTreeSet::new() }
+    VolumeOrder::new(VolumeId::from_bits(1), duty)
 }
 
 fn keep(origin: Option<Origin>) -> VolumeOrder {

@@ -85,7 +85,8 @@ fn is_gone(view: &View, name: &str, spec: &Volume, copy: &SpentCopy) -> bool {
     let is_arriving = report.arriving.get(name).is_some_and(|arrival| spec.marker(arrival.epoch).key() == copy.key);
     let is_standby = report.standbys.get(name).is_some_and(|standby| standby.marker.key() == copy.key);
     let may_be_restored = report.jobs.values().any(|jobs| jobs.contains_key(name));
-    let may_come = is_volume || is_arriving || is_standby || may_be_restored;
+    let may_come =
+        is_volume || is_arriving || is_standby || may_be_restored || report.block_copies.contains_key(&copy.key);
     is_ready(view, &copy.node) && !may_come && !report.set_aside.contains_key(&copy.key)
 }
 
@@ -97,7 +98,10 @@ pub(super) fn is_obsolete(view: &View, uses: &Uses, record: &Record) -> bool {
             Home::Unused => report.marker(name).is_some_and(|marker| marker.id == record.spec.id),
             Home::Forgotten | Home::EveryHost | Home::Node { .. } => report.volumes.contains_key(name),
         };
-        !is_listed && report.set_aside_of(name).next().is_none() && !report.standbys.contains_key(name)
+        !is_listed
+            && report.set_aside_of(name).next().is_none()
+            && !report.standbys.contains_key(name)
+            && report.block_copies_of(name).next().is_none()
     };
     let is_unneeded = || uses.of_volume(name).next().is_none() && reports(view).all(|(_, report)| has_no_copy(report));
     match record.status.home {

@@ -21,7 +21,8 @@ pub(super) fn follow_marker(view: &View, record: &mut Record) {
 fn marked_copies<'a>(view: &'a View, record: &'a Record) -> impl Iterator<Item = (u64, NodeId)> {
     reports(view).filter_map(move |(node, report)| {
         let found = report.marker(&record.name).filter(|found| found.id == record.spec.id && is_ready(view, node))?;
-        Some((found.epoch, node.clone()))
+        // `replication` judges block copies.
+        (!report.volumes.get(&record.name)?.is_replicated).then(|| (found.epoch, node.clone()))
     })
 }
 

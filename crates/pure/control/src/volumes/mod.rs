@@ -4,6 +4,7 @@
 //! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
 //! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
+//! `replication` keeps a second copy that has every write.
 //!
 //! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `history` has
 //! the node on which a folder of the host was written, and `folders` keeps volumes from leaving such a folder behind.
@@ -13,6 +14,7 @@ mod adopt;
 mod backups;
 mod claims;
 mod copies;
+mod copy_orders;
 mod drain;
 mod folders;
 mod history;
@@ -23,11 +25,13 @@ mod markers;
 mod moves;
 mod notes;
 mod orders;
+mod pairs;
 mod place;
 mod policies;
 mod record;
 mod removal;
 mod replicas;
+mod replication;
 mod search;
 mod standby;
 mod successors;
@@ -54,6 +58,7 @@ pub(crate) use self::history::remember_data;
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
+pub use self::pairs::unfit_for_copies;
 pub use self::place::obstacle;
 pub(crate) use self::place::{
     Place, has_home_elsewhere, has_home_on_its_node, holds_update, place, stays_for_its_move,
@@ -93,6 +98,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
             homes::expire(plan, record);
         });
     }
+    replication::advance(plan, &uses, &mut records, ids);
     moves::advance(plan, &uses, &mut records);
     let mut histories = Vec::new();
     plan.part(Part::Backups, |plan| histories = backups::advance(plan, &uses, &mut records, ids));
@@ -132,7 +138,7 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
     let services = view.services().filter(|service| has_had_volumes(service));
     let of_services = services.flat_map(|service| view.tasks_of_service(&service.id));
     // A task of a still older template can run only on its home, so it matters only when that is left or restored.
-    let changing = view.all::<Volume>().filter(|volume| volume.status.moving.is_some() || is_being_swapped(volume));
+    let changing = view.all::<Volume>().filter(|volume| volume.status.moving.is_some() || is_closed(volume));
     let on_sources = changing.filter_map(|volume| volume.status.home.node()).flat_map(|home| view.tasks_of_node(home));
     for task in of_services.chain(on_sources) {
         if !task.is_live() || task.status.state < TaskState::Assigned {
@@ -141,7 +147,7 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
         let is_misplaced = volumes_of(&view, task).iter().any(|volume| {
             let is_leaving = volume.status.moving.as_ref().is_some_and(Move::is_finishing);
             // A task that is only assigned is held back until the swap is done.
-            let has_old_data = is_being_swapped(volume) && task.status.state > TaskState::Assigned;
+            let has_old_data = is_closed(volume) && task.status.state > TaskState::Assigned;
             is_leaving
                 || has_old_data
                 || !matches!(&volume.status.home, Home::Node { node, .. } if task.node_id.as_ref() == Some(node))
@@ -152,15 +158,22 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
     }
 }
 
-/// Whether the home has yet to put another copy in the volume's place.
-fn is_being_swapped(volume: &Stored<'_, Volume>) -> bool {
-    matches!(volume.status.home, Home::Node { origin: Some(Origin::SetAside(_)), .. })
+/// Whether the home has yet to put another copy in the volume's place, or must wait for the second copy.
+fn is_closed(volume: &Stored<'_, Volume>) -> bool {
+    let replication = &volume.status.replication;
+    replication.is_finishing_conversion()
+        || (replication.pair.is_some() && replication.awaits_second_copy())
+        || matches!(volume.status.home, Home::Node { origin: Some(Origin::SetAside(_)), .. })
 }
 
 /// Returns the change that stores a node's report, unless it is stored already or beyond the limits.
 pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes) -> Option<Change> {
     view.node(node)?;
+    volumes.list_block_copies_set_aside();
     if view.format() < Format::THIRD {
+        volumes.block_copies.clear();
+        volumes.drbd = None;
+        volumes.volumes.values_mut().for_each(|volume| volume.is_replicated = false);
         volumes.found.clear();
         volumes.servers.clear();
         volumes.compose_folders.clear();
@@ -177,6 +190,7 @@ pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes
         found.len(),
         standbys.len(),
         jobs.len(),
+        volumes.block_copies.len(),
     ];
     if record::report(view, node) == Some(&volumes) || tables.into_iter().any(|entries| entries > MAX_REPORTED) {
         return None;

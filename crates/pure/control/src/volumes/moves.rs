@@ -9,6 +9,7 @@
 //! time before it, and never after.
 
 mod destination;
+mod handover;
 mod progress;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 
 pub(super) use self::destination::{Verdict, choose};
+pub(super) use self::progress::{last_round_limit, may_pause};
 use super::record::{Record, Records};
 use super::uses::Uses;
 use crate::fit::Destinations;
@@ -110,11 +112,15 @@ fn note_failure(volume: &mut Record, cause: MoveCause, reason: &str, now: Timest
     let retry_at = match cause {
         MoveCause::Request => earlier.and_then(|failure| failure.retry_at),
         MoveCause::Drain | MoveCause::Constraint | MoveCause::Companion => {
-            Some(now.plus(FIRST_RETRY.saturating_mul(4_u32.saturating_pow(earlier_attempts)).min(LONGEST_RETRY)))
+            Some(now.plus(retry_delay(earlier_attempts)))
         }
     };
     // A user's failed requests must not lengthen the delays of a drain.
     let attempts =
         if cause == MoveCause::Request { earlier_attempts.max(1) } else { earlier_attempts.saturating_add(1) };
     volume.status.failure = Some(MoveFailure { at: now, reason: reason.to_owned(), attempts, retry_at });
+}
+
+pub(super) fn retry_delay(earlier_attempts: u32) -> Duration {
+    FIRST_RETRY.saturating_mul(4_u32.saturating_pow(earlier_attempts)).min(LONGEST_RETRY)
 }

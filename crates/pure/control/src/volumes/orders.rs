@@ -18,6 +18,7 @@ use super::record::{Record, report};
 use super::search;
 use super::uses::{Uses, tasks_on, volumes_of};
 use super::{claims, job_orders};
+use super::{copy_orders, pairs};
 
 /// Time beside its grace period in which a task leaves the balancers and is killed.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
@@ -54,6 +55,7 @@ impl<'a> Orders<'a> {
         set.searches = search::questions(view);
         let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);
         let copies = marked.chain(report.set_aside.values().map(|copy| &copy.name));
+        let copies = copies.chain(report.block_copies.values().map(|copy| &copy.note.name));
         let copies = copies.chain(report.standbys.keys()).map(String::as_str);
         let names: BTreeSet<&str> = copies.chain(self.by_node.get(node).into_iter().flatten().copied()).collect();
         for volume in names.into_iter().filter_map(|name| view.get::<Volume>(name)) {
@@ -76,7 +78,8 @@ fn nodes_with_a_duty(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
 
 fn nodes_with_a_copy_to_make(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
     let target = status.moving.as_ref().map(|moving| &moving.to);
-    target.into_iter().chain(status.standby.as_ref().map(|standby| &standby.node))
+    let second = status.replication.pair.as_ref().and_then(|pair| pair.second_node());
+    target.into_iter().chain(second).chain(status.standby.as_ref().map(|standby| &standby.node))
 }
 
 /// Whether a new task waits for its host to report a volume. Until then the volume surely has no data, so the leader
@@ -86,22 +89,26 @@ fn is_held_back(view: &View, task: &Task) -> bool {
         Home::Node { origin: Some(origin), .. } => *origin != Origin::Existing,
         Home::Node { origin: None, .. } | Home::Unused | Home::Forgotten | Home::EveryHost => false,
     };
-    task.is_wanted() && task.status.state == TaskState::Assigned && volumes_of(view, task).iter().any(is_unconfirmed)
+    let must_wait =
+        |volume: &Stored<'_, Volume>| is_unconfirmed(volume) || pairs::reason_to_wait(view, volume).is_some();
+    task.is_wanted() && task.status.state == TaskState::Assigned && volumes_of(view, task).iter().any(must_wait)
 }
 
 fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder {
     let Stored { name, spec, status, .. } = volume;
     let duty = match (&status.home, &status.moving) {
         (Home::Node { node: home, epoch, origin }, moving) if home == node => {
-            let grant = moving.as_ref().map(|moving| {
+            let of_move = moving.as_ref().map(|moving| (&moving.to, moving.epoch));
+            let of_conversion = status.replication.conversion.as_ref().map(|conversion| (node, conversion.epoch));
+            let grant = of_move.or(of_conversion).map(|(reader, epoch)| {
                 let of_templates =
                     Uses::of(view).of_volume(name).map(|used| used.service.id.clone()).collect::<Vec<_>>();
                 let of_tasks = tasks_on(view, node, name).map(|task| task.service_id.clone());
                 Grant {
-                    node: moving.to.clone(),
-                    epoch: moving.epoch,
+                    node: reader.clone(),
+                    epoch,
                     services: of_tasks.chain(of_templates).collect(),
-                    stop_within: moving.is_finishing().then(|| stop_within(view, name)),
+                    stop_within: status.is_pausing().then(|| stop_within(view, name)),
                 }
             });
             let standby = status.standby.as_ref().filter(|standby| standby_source(view, standby).is_some());
@@ -112,12 +119,14 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
             });
             Duty::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant, standby }
         }
-        (Home::Node { node: home, .. }, Some(moving)) if moving.to == *node => Duty::Fetch {
-            from: home.clone(),
-            epoch: moving.epoch,
-            is_last: moving.is_finishing(),
-            images: images(view, node, name),
-        },
+        (Home::Node { node: home, .. }, Some(moving)) if moving.to == *node && status.replication.pair.is_none() => {
+            Duty::Fetch {
+                from: home.clone(),
+                epoch: moving.epoch,
+                is_last: moving.is_finishing(),
+                images: images(view, node, name),
+            }
+        }
         (_, _) => {
             let up_to = last_outdated_epoch(view, node, &Record::of(volume));
             match status.standby.as_ref().filter(|standby| standby.node == *node) {
@@ -135,7 +144,8 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
         }
     };
     let due = status.spent.iter().filter(|copy| copy.node == *node && copy.kept_until.is_none());
-    VolumeOrder { id: spec.id.clone(), duty, discard: due.map(|copy| copy.key.clone()).collect() }
+    let replication = copy_orders::order(node, spec, status, || images(view, node, name));
+    VolumeOrder { id: spec.id.clone(), duty, replication, discard: due.map(|copy| copy.key.clone()).collect() }
 }
 
 /// The volumes of a standby's group that still have theirs on its node.

@@ -16,6 +16,7 @@ use super::backups::is_being_restored;
 use super::claims::unusable_claim;
 use super::copies::Copies;
 use super::markers::twins;
+use super::pairs;
 use super::record::{Record, node_name, report, reports};
 use super::replicas::writing_replica;
 use super::search::silent_nodes;
@@ -42,7 +43,8 @@ pub(crate) enum Place {
     New {
         /// Constraints of all services that will run beside the volumes.
         constraints: Vec<String>,
-        /// Nodes that have such a volume, empty. Somebody may be about to fill it.
+        /// Nodes that have such a volume, empty. Somebody may be about to fill it. For a replicated volume, the nodes
+        /// that can keep a copy.
         preferred: BTreeSet<NodeId>,
         unplaced: Vec<String>,
     },
@@ -92,9 +94,17 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     }
     let constraints = group.uses.iter().flat_map(|used| used.service.spec.task.constraints());
     let has_one = |report: &HostVolumes| unplaced.iter().any(|name| report.volumes.contains_key(name));
+    let is_replicated =
+        volumes.iter().any(|volume| pairs::asked(&uses, volume.name).after(volume.status.replication.wish).is_some());
+    let is_preferred = |node: &NodeId, report: &HostVolumes| {
+        if is_replicated { pairs::unfit_for_copies(view, node).is_none() } else { has_one(report) }
+    };
     Place::New {
         constraints: constraints.cloned().collect(),
-        preferred: reports(view).filter(|(_, report)| has_one(report)).map(|(node, _)| node.clone()).collect(),
+        preferred: reports(view)
+            .filter(|(node, report)| is_preferred(node, report))
+            .map(|(node, _)| node.clone())
+            .collect(),
         unplaced,
     }
 }
@@ -106,6 +116,9 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
         return Some(format!("the volume {name} is being restored from a backup"));
     }
     let home = home?;
+    if let Some(reason) = pairs::reason_to_wait(view, volume) {
+        return Some(reason);
+    }
     if view.is_node_lost(home) {
         let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
         let other_way = match (twins(view, &Record::of(volume)).first(), &volume.status.standby) {
@@ -130,6 +143,9 @@ fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<St
         return None;
     }
     let name = volume.name;
+    if let Some(reason) = pairs::unknown_copy(view, &Record::of(volume)) {
+        return Some(reason);
+    }
     let nodes = match &filled_copies(view, uses, name)[..] {
         [node] if view.is_node_lost(node) => {
             return Some(format!(

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use skep_model::node::NodeState;
 use skep_model::resource::{Resource, Stored};
-use skep_model::volume::{Home, HostVolumes, Marker, SpentCopy, Volume, VolumeStatus};
+use skep_model::volume::replication::{Pair, PairPhase};
+use skep_model::volume::{Home, HostVolumes, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
@@ -77,6 +78,24 @@ impl Record {
     pub(super) fn retire_standby(&mut self, now: Timestamp) {
         if let Some(standby) = self.status.standby.take() {
             self.status.spent.push(SpentCopy::for_a_day(standby.node, &self.spec.marker(standby.epoch), now));
+        }
+    }
+
+    /// Makes the second copy the home's. The new home gets its tasks once it has reported the marker of a new epoch.
+    pub(super) fn swap_sides(&mut self, pair: &mut Pair) {
+        let Some(second) = &mut pair.second else { return };
+        std::mem::swap(&mut pair.home, second);
+        let origin = Some(Origin::SetAside(pair.home.key.clone()));
+        self.status.home = Home::Node { node: pair.home.node.clone(), epoch: self.status.next_epoch(), origin };
+        self.status.replication.conversion = None;
+    }
+
+    /// Begins a phase of the volume's pair, in a new epoch.
+    pub(super) fn enter_phase(&mut self, pair: &mut Pair, phase: PairPhase, now: Timestamp) {
+        self.status.replication.epoch = self.status.next_epoch();
+        (pair.phase, pair.since) = (phase, now);
+        if matches!(phase, PairPhase::Alone | PairPhase::Separating { .. }) {
+            pair.link = None;
         }
     }
 

@@ -10,6 +10,10 @@ use super::record::{Record, report};
 pub(super) fn keep_for_a_day(view: &View, record: &mut Record, now: Timestamp) {
     let Some((home, marker)) = record.home() else { return };
     let Some(report) = report(view, home) else { return };
+    if report.removed.contains(&marker) && record.status.replication.pair.is_some() {
+        record.status.spent.extend(record.status.block_copies_as_spent(now));
+        return record.retire_standby(now);
+    }
     let key = marker.key();
     let is_removed = report.removed.contains(&marker) && report.set_aside.contains_key(&key);
     let has_its_time = record.status.spent.iter().any(|copy| copy.node == *home && copy.key == key);

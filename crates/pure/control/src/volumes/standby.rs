@@ -60,6 +60,8 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
                 Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
                     provide(plan, &group, &wish, &mut volumes, &mut destinations);
                 }
+                // The second copy has the writes that a standby lacks.
+                Some(_) if volumes.iter().any(|volume| volume.status.replication.pair.is_some()) => {}
                 Some(wish) => fail_over(plan, &group, &wish, &mut volumes),
             }
             records.replace(volumes);
@@ -146,7 +148,12 @@ fn is_given_up(plan: &mut Plan, node: &Node) -> bool {
 }
 
 /// The nodes that could run the group's services, those with the fewest standbys first.
-fn ranked(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Destinations<'_>) -> Vec<NodeId> {
+pub(super) fn ranked(
+    view: &View,
+    group: &Group<'_>,
+    home: &NodeId,
+    destinations: &mut Destinations<'_>,
+) -> Vec<NodeId> {
     let standbys_on = |node: &NodeId| {
         let standbys = view.all::<Volume>().filter_map(|volume| volume.status.standby.as_ref());
         standbys.filter(|standby| standby.node == *node).count()

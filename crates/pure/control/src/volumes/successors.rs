@@ -27,7 +27,8 @@ pub(super) fn successors(view: &View, group: &Group<'_>) -> Vec<Task> {
     successors.collect()
 }
 
-/// The [`successors`] of all groups that are to move, or that have a standby. The nodes are asked for their folders.
+/// The [`successors`] of all groups that are to move, or have a standby or a second copy. The nodes are asked for
+/// their folders.
 pub(super) fn all_successors(view: &View) -> Vec<Task> {
     if !view.services().any(|service| has_data_folder(service) && may_have_homes(&service.spec, &service.spec.task)) {
         return Vec::new();
@@ -37,6 +38,7 @@ pub(super) fn all_successors(view: &View) -> Vec<Task> {
         let volumes = Vec::from_iter(group.names.iter().filter_map(|name| view.get::<Volume>(name)));
         let homes = Vec::from_iter(volumes.iter().filter_map(|volume| view.node(volume.status.home.node()?)));
         volumes.iter().any(|volume| volume.spec.move_to.is_some() || volume.status.moving.is_some())
+            || volumes.iter().any(|volume| volume.status.replication.wish.is_some())
             || homes.iter().any(|home| home.id != homes[0].id || !can_keep(group)(home))
             || policies::for_standby(view, &uses, group).is_some()
     };

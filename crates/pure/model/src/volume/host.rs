@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::replication::{BlockCopy, DrbdSupport};
 use super::search::SearchAnswer;
 use super::writers::PlainWriter;
 use super::{Marker, StandbyCopy};
@@ -34,7 +35,7 @@ pub struct HostVolumes {
     /// Files that release 0.2.0 renamed in a volume, by the volume's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaced: BTreeMap<String, ReplacedFiles>,
-    /// Volumes that are being copied to this host, by name.
+    /// Volumes that are being copied to this host or converted on it, by name.
     pub arriving: BTreeMap<String, Arrival>,
     /// The reason why the host cannot carry out its order, by the volume's name.
     pub problems: BTreeMap<String, String>,
@@ -45,6 +46,12 @@ pub struct HostVolumes {
     pub standbys: BTreeMap<String, StandbyCopy>,
     /// Jobs of backups and restores, by the run's name and then by the volume's.
     pub jobs: BTreeMap<String, BTreeMap<String, JobState>>,
+    /// Copies of replicated volumes, by key. The leader also lists those that are set aside in `set_aside`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub block_copies: BTreeMap<String, BlockCopy>,
+    /// A host of an older release does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drbd: Option<DrbdSupport>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +70,9 @@ pub struct LocalVolume {
     pub marker: Option<Marker>,
     /// True if it has a plugin, options or the label `skep.volume.scope=node`: see [`super::mounts::is_homeless`].
     pub is_homeless: bool,
+    /// True if its folder is only the mount point of a block copy. It has no marker while that is not mounted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replicated: bool,
     /// True if it has no file and no running container mounts it.
     pub is_empty: bool,
     /// Value of its stack label, or empty.
@@ -159,5 +169,20 @@ impl HostVolumes {
     /// The copies of a volume that are set aside, with their keys.
     pub fn set_aside_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a SetAsideCopy)> {
         self.set_aside.iter().filter(move |(_, copy)| copy.name == name)
+    }
+
+    /// The block copies of a volume, with their keys.
+    pub fn block_copies_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a BlockCopy)> {
+        self.block_copies.iter().filter(move |(_, copy)| copy.note.name == name)
+    }
+
+    /// Adds the block copies that are set aside to the other such copies, so that the same commands apply to them.
+    pub fn list_block_copies_set_aside(&mut self) {
+        for (key, BlockCopy { note, .. }) in &self.block_copies {
+            let Some(since) = note.set_aside_at else { continue };
+            let marker = Some(Marker { id: note.id.clone(), epoch: note.epoch });
+            self.set_aside
+                .insert(key.clone(), SetAsideCopy { name: note.name.clone(), marker, since, bytes: Some(note.bytes) });
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::replication::ReplicationOrder;
 use super::{Marker, Origin, StandbyGrant};
 use crate::secret::SecretBytes;
 use crate::{Labels, NodeId, ServiceId, VolumeId};
@@ -15,6 +16,8 @@ pub struct VolumeOrder {
     pub duty: Duty,
     /// Keys of copies that are set aside, and are to be removed.
     pub discard: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "ReplicationOrder::is_empty")]
+    pub replication: ReplicationOrder,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -80,6 +83,10 @@ pub struct ImagePull {
 }
 
 impl VolumeOrder {
+    pub fn new(id: VolumeId, duty: Duty) -> Self {
+        Self { id, duty, discard: BTreeSet::new(), replication: ReplicationOrder::default() }
+    }
+
     pub fn marker(&self, epoch: u64) -> Marker {
         Marker { id: self.id.clone(), epoch }
     }
@@ -100,8 +107,12 @@ impl VolumeOrder {
         }
     }
 
-    /// Whether the last round of a move is being read from this host, so that no container may begin to write.
+    /// Whether no container may begin to write: the last round of a move or a conversion is being read, the converted
+    /// copy is not in place yet, or the volume waits for its second copy.
     pub fn is_sealed(&self) -> bool {
+        let is_swapped = matches!(self.duty, Duty::Keep { origin: Some(Origin::SetAside(_)), .. });
         self.grant().is_some_and(|grant| grant.stop_within.is_some())
+            || (is_swapped && !self.replication.is_empty())
+            || self.replication.copy.as_ref().is_some_and(|copy| copy.bars_writes)
     }
 }

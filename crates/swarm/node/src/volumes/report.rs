@@ -95,7 +95,7 @@ mod tests {
 
     fn keep() -> VolumeOrder {
         let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
-        VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() }
+        VolumeOrder::new(VolumeId::from_bits(1), duty)
     }
 
     #[test]

@@ -272,6 +272,7 @@ mod tests {
         let (target, id) = (NodeId::from_bits(1), VolumeId::from_bits(2));
         let grant = Grant { node: target.clone(), epoch: 4, services: [].into(), stop_within: None };
         let order = |grant| VolumeOrder {
+            replication: Default::default(),
             id: id.clone(),
             duty: Duty::Keep { epoch: 3, origin: None, labels: Labels::new(), grant, standby: None },
             discard: [].into(),

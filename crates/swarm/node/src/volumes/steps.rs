@@ -151,7 +151,7 @@ mod tests {
 
     fn keep(epoch: u64, origin: Origin) -> VolumeOrder {
         let duty = Duty::Keep { epoch, origin: Some(origin), labels: Labels::new(), grant: None, standby: None };
-        VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() }
+        VolumeOrder::new(VolumeId::from_bits(1), duty)
     }
 
     fn settle(steps: &mut Steps, store: &VolumeStore, orders: &Orders, ready_to_end: &[&str]) {

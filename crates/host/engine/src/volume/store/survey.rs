@@ -17,6 +17,7 @@ use crate::volume::{Result, copy};
 fn from_memory(entry: &Entry) -> LocalVolume {
     LocalVolume {
         marker: None,
+        is_replicated: false,
         is_homeless: is_homeless(entry.driver(), &entry.saved.options, &entry.saved.labels),
         is_empty: entry.mounts.is_empty(),
         stack: entry.saved.labels.get(STACK_LABEL).cloned().unwrap_or_default(),

@@ -7,6 +7,7 @@ use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
+use crate::volumes::pairs::unfit_for_copies;
 use crate::volumes::record::{Record, is_ready, node_name, report, too_old};
 use crate::volumes::uses::{Group, can_keep, reason_to_stay_apart};
 
@@ -46,19 +47,27 @@ pub(in crate::volumes) fn choose(
     }
     // The copying may begin before the nodes have answered. It stops no task until they have.
     let folders = Folders::of(view, group, None);
+    let pairs = Vec::from_iter(leaving.iter().filter_map(|volume| volume.status.replication.pair.as_ref()));
+    let lacks_a_copy = |node: &NodeId| pairs.iter().any(|pair| pair.second_node() != Some(node));
+    let unfit = |node: &NodeId| if lacks_a_copy(node) { unfit_for_copies(view, node) } else { None };
     let Some(to) = gathering_place else {
         // A node that has failed may fail again, so each attempt tries the next.
         let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
         let mut nodes = destinations.ranked(&group.slots());
         nodes.retain(|node| report(view, node).is_some() && !would_strand(view, group, volumes, node));
-        let of_folder = nodes.iter().find_map(|node| folders.refusal(node));
-        nodes.retain(|node| folders.refusal(node).is_none());
+        let refusal = |node: &NodeId| folders.refusal(node).or_else(|| unfit(node));
+        let first_refusal = nodes.iter().find_map(refusal);
+        nodes.retain(|node| refusal(node).is_none());
+        // A node that has the second copies takes over without copying.
+        if !nodes.iter().all(lacks_a_copy) {
+            nodes.retain(|node| !lacks_a_copy(node));
+        }
         // The standby would have to make way, and leave the volume without one during the move.
         nodes.sort_by_key(|node| volumes.iter().filter_map(Record::standby).any(|(standby, _)| standby == node));
         return match nodes.into_iter().cycle().nth(attempts.unwrap_or(0) as usize % 1024) {
             Some(to) => Verdict::Move(to, cause_of_leaving(view, volumes)),
             None => Verdict::Impossible(
-                of_folder.unwrap_or_else(|| "no other node can run all services that use it".to_owned()),
+                first_refusal.unwrap_or_else(|| "no other node can run all services that use it".to_owned()),
             ),
         };
     };
@@ -69,6 +78,7 @@ pub(in crate::volumes) fn choose(
         _ if view.is_node_lost(to) => Verdict::Impossible(format!("{target} is down")),
         _ if !is_ready(view, to) => Verdict::Wait,
         _ if report(view, to).is_none() => Verdict::Impossible(too_old(&target)),
+        _ if let Some(reason) = unfit(to) => Verdict::Impossible(reason),
         Some(refusal) => Verdict::Impossible(format!("{target} cannot run {refusal}")),
         // Such a move would count as outdated at once, and begin again.
         None if !view.node(to).is_some_and(|node| can_keep(group)(node)) => {
@@ -103,6 +113,9 @@ pub(super) fn would_strand(view: &View, group: &Group<'_>, volumes: &[Record], t
 
 /// Returns `None` if the volume's home can send it.
 fn source_problem(view: &View, volume: &Record) -> Option<Verdict> {
+    if volume.status.replication.conversion.is_some() {
+        return Some(Verdict::Wait);
+    }
     let reason = volume.out_of_hand(view)?;
     let is_silent = volume.status.home.node().is_some_and(|home| !view.is_node_lost(home) && !is_ready(view, home));
     Some(if is_silent { Verdict::Wait } else { Verdict::Impossible(reason) })

@@ -8,7 +8,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::{SlotKey, View};
 
 use super::destination::{best_home, would_strand};
-use super::{cancel, fail};
+use super::{cancel, fail, handover};
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
 use crate::volumes::orders::stop_within;
@@ -35,6 +35,9 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
         }
     }
     let has_arrived = |volume: &Record, moving: &Move| {
+        if let Some(pair) = &volume.status.replication.pair {
+            return handover::has_arrived(&view, volume, pair);
+        }
         report(&view, &moving.to).is_some_and(|report| report.has(&volume.name, &volume.spec.marker(moving.epoch)))
     };
     if leading.is_finishing() && is_ready(&view, &leading.to) && moving(volumes).all(|(v, m)| has_arrived(v, m)) {
@@ -68,7 +71,10 @@ fn arrival<'a>(view: &'a View, volume: &Record, moving: &Move) -> Option<&'a Arr
 
 fn has_caught_up(view: &View, volume: &Record, moving: &Move) -> bool {
     let are_both_up = is_ready(view, &moving.to) && volume.is_at_hand(view);
-    are_both_up && matches!(arrival(view, volume, moving), Some(ArrivalState::CaughtUp { .. }))
+    match &volume.status.replication.pair {
+        Some(pair) => are_both_up && handover::has_caught_up(pair, moving),
+        None => are_both_up && matches!(arrival(view, volume, moving), Some(ArrivalState::CaughtUp { .. })),
+    }
 }
 
 /// The reason why a move cannot succeed any more.
@@ -81,15 +87,24 @@ fn failure(plan: &mut Plan, volume: &Record, moving: &Move) -> Option<String> {
     if let Some(ArrivalState::Failed(reason)) = arrival(&view, volume, moving) {
         return Some(format!("{target} cannot copy the volume {}: {reason:.1000}", volume.name));
     }
+    if let Some(pair) = &volume.status.replication.pair
+        && let Some(reason) = handover::failure(&view, &volume.name, pair, moving)
+    {
+        return Some(reason);
+    }
     let Phase::Finishing(since) = moving.phase else { return None };
-    let reading = Duration::from_secs(volume.bytes(&view).unwrap_or(0) / SLOWEST_BYTES_PER_SECOND);
-    let limit = stop_within(&view, &volume.name).saturating_add(LAST_ROUND_LIMIT).saturating_add(reading);
+    let limit = last_round_limit(&view, volume);
     let deadline = plan.at_the_latest(since).plus(limit);
     if deadline > plan.now() {
         plan.wake(deadline);
         return None;
     }
     Some(format!("{target} did not finish copying the volume {} within {} s", volume.name, limit.as_secs()))
+}
+
+pub(in crate::volumes) fn last_round_limit(view: &View, volume: &Record) -> Duration {
+    let reading = Duration::from_secs(volume.bytes(view).unwrap_or(0) / SLOWEST_BYTES_PER_SECOND);
+    stop_within(view, &volume.name).saturating_add(LAST_ROUND_LIMIT).saturating_add(reading)
 }
 
 /// Whether the move no longer does what is needed. The group is then decided about anew.
@@ -110,7 +125,7 @@ fn is_outdated(view: &View, group: &Group<'_>, volumes: &[Record], moving: &Move
 
 /// Whether the group's tasks may be stopped now. A running job is not interrupted. The slots of a service pause one at
 /// a time, so that a cluster of its replicas keeps its quorum.
-fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>) -> bool {
+pub(in crate::volumes) fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>) -> bool {
     let view = plan.view().clone();
     let has_task = |used: &Use, least: TaskState| {
         let Some(slot) = used.slot.map(SlotKey::Slot) else { return false };
@@ -124,7 +139,7 @@ fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>)
     for sibling in group.uses.iter().flat_map(|used| uses.of_service(&used.service.id)) {
         let others = sibling.mounts.iter().filter(|mount| !group.names.contains(&mount.name));
         for status in others.filter_map(|mount| records.get(&mount.name)).map(|record| &record.status) {
-            if status.moving.as_ref().is_some_and(Move::is_finishing) {
+            if status.is_pausing() {
                 return false;
             }
             let awaited_until = status.moved_at.map(|at| at.plus(START_AWAITED));
@@ -147,8 +162,10 @@ fn switch(volume: &mut Record, now: Timestamp) {
     volume.spec.move_to = None;
     let source = volume.home().map(|(node, marker)| SpentCopy::for_a_day(node.clone(), &marker, now));
     let Some((moving, source)) = volume.status.moving.take().zip(source) else { return };
-    let status = &mut volume.status;
-    status.spent.push(source);
-    status.home = Home::Node { node: moving.to, epoch: moving.epoch, origin: None };
-    (status.moved_at, status.failure) = (Some(now), None);
+    (volume.status.moved_at, volume.status.failure) = (Some(now), None);
+    if let Some(pair) = volume.status.replication.pair.take() {
+        return handover::switch(volume, pair, now);
+    }
+    volume.status.spent.push(source);
+    volume.status.home = Home::Node { node: moving.to, epoch: moving.epoch, origin: None };
 }

@@ -1,0 +1,60 @@
+//! Makes a pair of a block copy that the record does not have: one that a user or a conversion has chosen as the data,
+//! or one that is newer than the swarm's restored state.
+
+use skep_model::Timestamp;
+use skep_model::volume::replication::{BlockCopy, Pair, PairPhase, PairSide};
+use skep_model::volume::{Home, Origin};
+use skep_store::View;
+
+use crate::volumes::pairs::{all_copies, copy_of, unforeseen_copy};
+use crate::volumes::record::{Record, is_ready, report};
+
+/// Epochs that a restored record skips, so that it is also ahead of the hosts that are down.
+const EPOCHS_SKIPPED: u64 = 1_000_000;
+
+pub(super) fn follow_reports(view: &View, volume: &mut Record, now: Timestamp) {
+    let reported = all_copies(view, &volume.name).map(|(_, copy)| copy.note.epoch).max();
+    volume.status.last_epoch = volume.status.last_epoch.max(reported.unwrap_or(0));
+    if let Some((side, copy)) = unforeseen_copy(view, &volume.clone()) {
+        let has_chosen =
+            matches!(volume.status.home, Home::Node { origin: Some(Origin::SetAside(_) | Origin::Empty), .. });
+        if has_chosen && volume.status.replication.pair.is_none() {
+            skip_epochs(volume);
+        } else {
+            return adopt_writer(view, volume, side, copy, now);
+        }
+    }
+    adopt_chosen(view, volume, now);
+}
+
+fn skip_epochs(volume: &mut Record) {
+    volume.status.last_epoch = volume.status.last_epoch.saturating_add(EPOCHS_SKIPPED);
+    volume.status.replication.epoch = volume.status.last_epoch;
+}
+
+/// Begins a pair if the home is to take its data from a block copy.
+pub(super) fn adopt_chosen(view: &View, volume: &mut Record, now: Timestamp) {
+    let Home::Node { node, origin: Some(Origin::SetAside(key)), .. } = &volume.status.home else { return };
+    let side = PairSide { node: node.clone(), key: key.clone() };
+    let (Some(copy), None) = (copy_of(view, &side), &volume.status.replication.pair) else { return };
+    volume.status.spent.retain(|spent| spent.node != side.node || spent.key != side.key);
+    let mut pair = Pair::alone(side, copy.note.bytes, now);
+    volume.enter_phase(&mut pair, PairPhase::Alone, now);
+    volume.status.replication.pair = Some(Box::new(pair));
+}
+
+/// Only one copy completes writes at any time, so a copy that does is the data. Among others, a user must choose.
+fn adopt_writer(view: &View, volume: &mut Record, side: PairSide, copy: &BlockCopy, now: Timestamp) {
+    let Some(marker) = report(view, &side.node).and_then(|report| report.marker(&volume.name)) else { return };
+    if !is_ready(view, &side.node) || !copy.device.is_some_and(|device| device.is_writable()) {
+        return;
+    }
+    skip_epochs(volume);
+    let status = &mut volume.status;
+    status.home = Home::Node { node: side.node.clone(), epoch: marker.epoch, origin: None };
+    (status.moving, status.replication.conversion) = (None, None);
+    status.replication.wish.get_or_insert_default();
+    let mut pair = Pair { trusted_before: status.last_epoch, ..Pair::alone(side, copy.note.bytes, now) };
+    volume.enter_phase(&mut pair, PairPhase::Separating { was_in_sync: false }, now);
+    volume.status.replication.pair = Some(Box::new(pair));
+}

@@ -1,0 +1,24 @@
+//! Gives a pair of copies its addresses, its port and its secret.
+
+use std::collections::BTreeSet;
+
+use skep_model::secret::SecretBytes;
+use skep_model::volume::replication::{PORTS, Pair, PairLink};
+use skep_store::View;
+
+use crate::ctx::IdSource;
+use crate::volumes::pairs::address;
+use crate::volumes::record::Records;
+
+/// Returns a link without its epoch. The port is a random one, so that the next attempt avoids a program that has it.
+pub(super) fn new(view: &View, records: &Records, pair: &Pair, ids: &mut dyn IdSource) -> Option<PairLink> {
+    let addresses = pair.sides().map(|side| Some((side.node.clone(), address(view, &side.node).ok()?)));
+    let addresses = addresses.collect::<Option<_>>()?;
+    let links = records.iter().filter_map(|volume| volume.status.replication.pair.as_ref()?.link.as_ref());
+    let on_these_hosts = links.filter(|link| pair.sides().any(|side| link.addresses.contains_key(&side.node)));
+    let taken = BTreeSet::from_iter(on_these_hosts.map(|link| link.port));
+    let free = Vec::from_iter(PORTS.filter(|port| !taken.contains(port)));
+    let position = usize::try_from(ids.next_id().checked_rem(free.len() as u128)?).ok()?;
+    let secret = SecretBytes(format!("{:032x}", ids.next_id()).into_bytes());
+    Some(PairLink { epoch: 0, addresses, port: free[position], secret })
+}
