@@ -18,7 +18,8 @@ pub use self::stacks::{
     ProgressRow, RevisionRow, RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
 };
 pub use self::volumes::{
-    CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, StandbyRow, VolumeRow, VolumeUser,
+    BlockCopyRow, CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, ReplicationRow, StandbyRow,
+    TakeoverRow, VolumeRow, VolumeUser,
 };
 use crate::anywhere::PathKind;
 use crate::explain::Finding;

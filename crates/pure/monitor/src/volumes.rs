@@ -110,6 +110,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         backup,
         second_backup: backups::row(view, TargetSlot::Second, volume.name, now),
         job: None,
+        replication: None,
         standby,
         failover: volume.status.failover.as_ref().map(|failover| standbys::failover(view, failover)),
     }

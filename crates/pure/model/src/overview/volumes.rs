@@ -46,6 +46,57 @@ pub struct VolumeRow {
     pub standby: Option<StandbyRow>,
     /// The last automatic promotion, for a day.
     pub failover: Option<FailoverRow>,
+    /// Null unless it has two copies, or a label asks for them.
+    pub replication: Option<ReplicationRow>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ReplicationRow {
+    /// `pending`, `converting`, `alone`, `catching-up`, `in-sync`, `growing`, `deciding`, `waiting`, or `unknown` while
+    /// no host that is up reports on the copies.
+    pub state: String,
+    /// The state in sentences, with the reason of a problem and what to do about it.
+    pub summary: String,
+    /// True if the state needs somebody's attention.
+    pub failing: bool,
+    /// Number of copies that a host which is up knows to have every write.
+    pub valid_copies: u32,
+    /// Size of the device.
+    pub bytes: Option<u64>,
+    pub used_bytes: Option<u64>,
+    /// A sentence if the device is nearly full; otherwise empty.
+    pub filling: String,
+    /// The home's copy, and then the second.
+    pub copies: Vec<BlockCopyRow>,
+    /// The last time that the second copy took over, for a day.
+    pub takeover: Option<TakeoverRow>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BlockCopyRow {
+    pub node: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub key: String,
+    /// `home` or `second`.
+    pub role: String,
+    /// `up-to-date`, `frozen`, `converting`, `catching-up`, `behind`, `unconfirmed`, `failed`, `absent` or
+    /// `unreachable`.
+    pub state: String,
+    /// Percentage that is copied, while it converts or catches up.
+    pub percent: Option<u8>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TakeoverRow {
+    pub at: String,
+    /// Hostname of the old home.
+    pub from: String,
+    /// The event in a sentence.
+    pub summary: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
