@@ -6,6 +6,7 @@
 mod binding;
 mod claims;
 mod classes;
+mod copies;
 mod drain;
 mod mounts;
 mod sets;

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
+use skep_model::Labels;
 use skep_model::resource::Resource;
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::{Backing, VolumeClaim};
@@ -9,7 +10,7 @@ use skep_model::volume::{Home, Volume};
 use skep_store::View;
 
 use super::binding::{self, class_of, volume_of};
-use super::{CLAIMS, VOLUMES, mounts};
+use super::{CLAIMS, VOLUMES, copies, mounts};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind};
@@ -18,7 +19,7 @@ use crate::{documents, meta};
 
 pub(super) const SPEC_FIELDS: Fields = &[
     ("accessModes selector storageClassName volumeName", Use::Done),
-    ("resources", Use::NoEffect("the size chooses among PersistentVolumes, and does not limit what a pod writes")),
+    ("resources", Use::NoEffect("the size chooses among PersistentVolumes, and limits only a replicated volume")),
     ("volumeMode", Use::Only(&["Filesystem"], "volumes are folders")),
     ("dataSource dataSourceRef", Use::Refused("fill the claim's volume with `skep backup restore`")),
     ("volumeAttributesClassName", Use::Refused("skep has no CSI")),
@@ -49,13 +50,15 @@ impl Kind for Claims {
         }
 
         let (backing, nodes) = binding::bind(write, object)?;
+        let is_own = matches!(backing, Backing::Own { .. });
+        let labels = if is_own { copies::labels(write, object)? } else { Labels::new() };
         let has_mode = |mode: &str| object["spec"]["accessModes"].items().iter().any(|own| own == mode);
-        if old.is_none() && has_mode("ReadWriteMany") && matches!(backing, Backing::Own { .. }) {
-            write.warn(format!("the claim {} has one copy, so all its pods run on one node", object.name()));
+        if old.is_none() && has_mode("ReadWriteMany") && is_own {
+            write.warn(format!("the claim {} has one home, so all its pods run on one node", object.name()));
         }
         write.put(
             &volume_of(object),
-            VolumeClaim { backing, nodes, labels: Default::default(), is_for_one_pod: has_mode("ReadWriteOncePod") },
+            VolumeClaim { backing, nodes, labels, is_for_one_pod: has_mode("ReadWriteOncePod") },
         );
         Ok(())
     }

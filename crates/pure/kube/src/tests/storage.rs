@@ -6,6 +6,7 @@ use skep_model::ServiceId;
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::task::{Mount, MountKind};
+use skep_model::volume::replication::{CopiesWish, DrbdSupport};
 use skep_model::volume::{Arrival, ArrivalState, Home, HostVolumes, LocalVolume, Origin, Volume, VolumeStatus};
 use skep_store::Change;
 
@@ -358,4 +359,33 @@ fn a_pod_that_mounts_the_claims_of_two_replicas_moves_neither() {
     (0..3).for_each(|_| report_disks(&mut cluster));
     assert_eq!(places(&cluster, "db"), before);
     assert_event(&cluster, "pods on different nodes use these claims");
+}
+
+#[test]
+fn a_class_with_copies_replicates_its_claims_which_grow_and_never_shrink() {
+    let class = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: both}, provisioner: skep/volume,
+        parameters: {copies: '2', minCopies: '2'}}";
+    for (name, needs_both) in [("skep-replicated", false), ("both", true)] {
+        let mut cluster = Cluster::new();
+        let view = cluster.view().clone();
+        let reports = view.nodes().zip(1..).map(|(node, number)| {
+            let drbd = Some(DrbdSupport::Ready { address: [10, 0, 0, number].into() });
+            view.put(Resource::new(node.id.as_str(), HostVolumes { drbd, ..HostVolumes::default() }))
+        });
+        cluster.commit(reports.collect());
+        assert_eq!(cluster.apply(&class.replace("copies: '2'", "copies: '1'")).unwrap_err().code(), 422);
+        cluster.apply(class).unwrap();
+        start(&mut cluster, &set(1, &format!("storageClassName: {name}"), ""));
+        let wish = |cluster: &Cluster| record(cluster, "data-db-0").replication.wish;
+        assert_eq!(wish(&cluster), Some(CopiesWish { bytes: Some(1 << 30), needs_both }));
+
+        cluster.delete("storageclasses", "", "both").unwrap();
+        let refusals = ["3Gi", "2Gi", "2Ti"].map(|size| {
+            let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
+            cluster.patch(CLAIMS, "default", "data-db-0", patch).err().map(|status| status.code())
+        });
+        assert_eq!(refusals, [None, Some(422), Some(422)]);
+        cluster.settle();
+        assert_eq!(wish(&cluster), Some(CopiesWish { bytes: Some(3 << 30), needs_both }));
+    }
 }
