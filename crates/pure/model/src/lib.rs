@@ -33,6 +33,7 @@ pub mod anywhere;
 pub mod cluster;
 mod connectivity;
 pub mod constraint;
+pub mod constraint_check;
 pub mod extras;
 pub mod images;
 pub mod inventory;

@@ -217,6 +217,9 @@ impl VolumeStatus {
         self.standby = None;
         self.is_provisional = false;
         self.replication.end();
+        if let Origin::SetAside(chosen) = &origin {
+            self.replication.superseded.retain(|key| key != chosen);
+        }
         self.home = Home::Node { node, epoch: self.next_epoch(), origin: Some(origin) };
     }
 

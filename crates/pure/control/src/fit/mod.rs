@@ -1,7 +1,6 @@
 //! Whether a task fits on a node: the task's requirements, the nodes' load, and the filters between them. The
 //! scheduler, the orchestrators and the moves of volumes all ask here.
 
-mod constraint;
 mod destinations;
 mod eviction;
 mod filter;
@@ -18,13 +17,13 @@ use skep_model::service::ServiceSpec;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_store::{SlotKey, View};
 
-pub(crate) use constraint::Check;
 pub(crate) use destinations::Destinations;
 pub(crate) use filter::Refusal;
 pub(crate) use hardware::Hardware;
 pub(crate) use node_loads::{Load, NodeLoads, ServicePlacement};
 pub(crate) use relations::{Relations, named_service};
 pub(crate) use requirements::Requirements;
+pub(crate) use skep_model::constraint_check::Check;
 pub(crate) use vacancies::{Vacancies, may_move};
 
 /// Whether a node could run tasks of this template at all, whatever else it runs. For global services.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use skep_model::constraint::Constraint;
+use skep_model::constraint_check::Check;
 use skep_model::generic::GenericResource;
 use skep_model::kernel;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
@@ -13,7 +14,6 @@ use skep_model::task_error::LACKS_TEMPLATE;
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
-use super::constraint::Check;
 use super::hardware::Hardware;
 use super::relations::{Relation, Relations, priority_class};
 use super::topology::{Newcomer, Verdicts};

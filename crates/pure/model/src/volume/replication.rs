@@ -21,6 +21,8 @@ use crate::{NodeId, Timestamp};
 
 /// TCP ports between the copies. Each volume takes one, on both of its hosts.
 pub const PORTS: RangeInclusive<u16> = 7800..=7927;
+/// Limit of [`Replication::superseded`]. The oldest keys go first.
+const MOST_SUPERSEDED: usize = 32;
 
 /// The leader's record. It is empty for a volume that was never replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,9 @@ pub struct Replication {
     pub failure: Option<ConversionFailure>,
     /// The reason why the volume is not as its labels ask, or would not outlive its home, with the way out.
     pub problem: Option<String>,
+    /// Keys of copies that are only an older state of another: second copies, and the form before a conversion. An undo
+    /// passes them over.
+    pub superseded: Vec<String>,
 }
 
 /// The two copies.
@@ -131,7 +136,12 @@ impl Replication {
 
     /// Gives the block copies up, since other data takes the volume's place. Their hosts set them aside.
     pub fn end(&mut self) {
-        *self = Self { wish: self.wish, epoch: self.epoch, ..Self::default() };
+        let mut superseded = std::mem::take(&mut self.superseded);
+        if let Some(pair) = &self.pair {
+            superseded.extend(pair.replaced.iter().chain(&pair.second).map(|side| side.key.clone()));
+        }
+        superseded.drain(..superseded.len().saturating_sub(MOST_SUPERSEDED));
+        *self = Self { wish: self.wish, epoch: self.epoch, superseded, ..Self::default() };
     }
 
     pub fn is_finishing_conversion(&self) -> bool {

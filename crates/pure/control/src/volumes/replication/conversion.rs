@@ -123,7 +123,9 @@ fn cancel(volume: &mut Record, home: NodeId) {
 fn switch(view: &View, volume: &mut Record, home: NodeId, key: String, now: Timestamp) {
     let status = &mut volume.status;
     let (standby, is_provisional) = (status.standby.take(), status.is_provisional);
-    status.spent.extend(status.data_as_spent(&volume.spec, now));
+    let old_form = status.data_as_spent(&volume.spec, now);
+    status.replication.superseded.extend(old_form.iter().map(|copy| copy.key.clone()));
+    status.spent.extend(old_form);
     status.settle(home, Origin::SetAside(key));
     (status.standby, status.is_provisional, status.moved_at) = (standby, is_provisional, Some(now));
     adopt_chosen(view, volume, now);

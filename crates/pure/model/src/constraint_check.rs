@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use skep_model::constraint::Constraint;
-use skep_model::node::{Node, Role, normal_architecture};
+
+use crate::constraint::Constraint;
+use crate::node::{Node, Role, normal_architecture};
 
 /// A constraint with a parsed key. Keys are case-insensitive except for the names of labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Check {
+pub struct Check {
     subject: Subject,
     equal: bool,
     value: String,
@@ -56,7 +57,7 @@ impl From<Constraint> for Check {
 }
 
 impl Check {
-    pub(crate) fn holds(&self, node: &Node) -> bool {
+    pub fn holds(&self, node: &Node) -> bool {
         self.is_met_by(node) || node.stands_in_for().any(|inherited| inherited == self.text)
     }
 
