@@ -3,6 +3,7 @@
 //! [`runtime`] creates the group and sets its limits; everything after that is a read or write of a small file.
 
 mod freezer;
+mod kill;
 pub(crate) mod runtime;
 
 use std::path::{Path, PathBuf};

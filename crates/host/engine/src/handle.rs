@@ -42,7 +42,7 @@ pub(crate) struct RunIo {
 }
 
 /// Stopwatch of the time that a container has spent in freezes, which may overlap.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FrozenTime {
     freezes: u32,
     since: Option<Instant>,
@@ -61,6 +61,10 @@ impl FrozenTime {
             self.earlier = self.total();
             self.since = None;
         }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.freezes > 0
     }
 
     pub(crate) fn total(&self) -> Duration {
@@ -135,11 +139,6 @@ impl Container {
 
     pub(crate) fn name(&self) -> String {
         self.record().name.clone()
-    }
-
-    /// Time that the container has spent in freezes since the daemon started.
-    pub(crate) fn time_frozen(&self) -> Duration {
-        locked(&self.frozen_time).total()
     }
 
     /// Changes the record in memory only.

@@ -158,6 +158,9 @@ impl Engine {
         for mount in record.mounts.iter().filter(|mount| mount.kind == "volume") {
             self.inner.volumes.adopt_mount(&mount.name, record.id.as_str(), Access::of(mount.rw));
         }
+        for (name, access) in self.devices_by_path(record) {
+            self.inner.volumes.adopt_mount(&name, record.id.as_str(), access);
+        }
     }
 
     async fn adopt_all(&self, known: Vec<Known>) -> Result<()> {

@@ -434,8 +434,8 @@ impl Engine {
         let mut attached = self.exec_start_attached(&id).await?;
         let mut output = Vec::new();
         let began = Instant::now();
-        let frozen_before = container.time_frozen();
-        let time_frozen = || container.time_frozen().saturating_sub(frozen_before);
+        let frozen_before = self.time_held(container);
+        let time_frozen = || self.time_held(container).saturating_sub(frozen_before);
         let in_time = loop {
             let Some(left) = timeout.saturating_add(time_frozen()).checked_sub(began.elapsed()) else { break false };
             match tokio::time::timeout(left, attached.output.next()).await {

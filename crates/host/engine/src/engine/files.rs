@@ -144,6 +144,7 @@ impl Engine {
             skep_image::unpack_files(input, root, placement).map_err(EngineError::from)
         };
         self.with_files(&container, Scope::WithWritableVolumes, unpack).await?;
+        self.check_devices_open(&container.record())?;
         self.emit(&container.record(), "extract-to-dir", &[]);
         Ok(())
     }
@@ -204,6 +205,11 @@ impl Engine {
         scope: Scope,
         work: impl FnOnce(&RootDir) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        if scope != Scope::RootOnly {
+            for name in self.devices_of(&container.record()) {
+                self.inner.volumes.await_usable(&name).await?;
+            }
+        }
         let operation = container.operation.lock().await;
         let record = container.record();
         let graph = self.graph(container);

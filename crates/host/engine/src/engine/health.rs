@@ -58,11 +58,11 @@ impl Engine {
         };
         let engine = self.clone();
         let container = Arc::clone(container);
-        let frozen_before = container.time_frozen();
+        let frozen_before = engine.time_held(&container);
         self.inner.tasks.spawn(async move {
             loop {
                 // Freezes do not use up the start period.
-                let started = record.state.started_at.plus(container.time_frozen().saturating_sub(frozen_before));
+                let started = record.state.started_at.plus(engine.time_held(&container).saturating_sub(frozen_before));
                 let starting = clock::now().since(started) < duration(config.start_period, Duration::ZERO);
                 let unproved =
                     container.record().state.health.as_ref().is_none_or(|h| h.status == HealthStatus::Starting);
@@ -71,7 +71,7 @@ impl Engine {
                     () = token.cancelled() => return,
                     () = engine.inner.closing.cancelled() => return,
                 }
-                if container.record().state.status != Status::Running {
+                if container.record().state.status != Status::Running || engine.has_stalled_device(&record) {
                     continue;
                 }
                 tokio::select! {
@@ -102,6 +102,9 @@ impl Engine {
             },
             Err(error) => (-1, error.to_string()),
         };
+        if exit_code != 0 && self.has_stalled_device(&container.record()) {
+            return;
+        }
         let probe = HealthProbe { start, end: clock::now(), exit_code, output };
         let in_start_period = probe.end.since(started) < duration(config.start_period, Duration::ZERO);
         let retries = u32::try_from(config.retries).ok().filter(|n| *n > 0).unwrap_or(DEFAULT_RETRIES);

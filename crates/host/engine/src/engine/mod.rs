@@ -5,6 +5,7 @@ mod alias;
 mod attach;
 mod create;
 mod defaults;
+mod devices;
 mod docker_root;
 mod durable;
 mod exec;

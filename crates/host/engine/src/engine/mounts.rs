@@ -110,10 +110,7 @@ impl Resolver<'_> {
             // `-v` creates a missing directory, `--mount` does not.
             let path = try_blocking(move || {
                 let path = docker_root::resolve(&asked, &data_root);
-                if !path.exists() {
-                    std::fs::create_dir_all(&path)
-                        .map_err(EngineError::file("error while creating mount source path", &path))?;
-                }
+                find_bind_source(&path, true)?;
                 Ok::<_, EngineError>(path)
             })
             .await?;
@@ -158,14 +155,12 @@ impl Resolver<'_> {
             }
             "bind" => {
                 let options = point.bind_options.clone().unwrap_or_default();
-                let source = docker_root::resolve(&point.source, &self.engine.inner.config.data_root);
-                if !source.exists() {
-                    if !options.create_mountpoint {
-                        return Err(invalid(&format!("bind source path does not exist: {}", point.source)));
-                    }
-                    std::fs::create_dir_all(&source)
-                        .map_err(EngineError::file("error while creating mount source path", &source))?;
-                }
+                let (asked, data_root) = (point.source.clone(), self.engine.inner.config.data_root.clone());
+                let source = try_blocking(move || {
+                    let source = docker_root::resolve(&asked, &data_root);
+                    find_bind_source(&source, options.create_mountpoint).map(|()| source)
+                })
+                .await?;
                 let propagation = self.propagation(&options.propagation, &source);
                 Ok(MountRecord {
                     kind: "bind".to_owned(),
@@ -221,6 +216,20 @@ impl Resolver<'_> {
             ..MountRecord::default()
         })
     }
+}
+
+/// Checks that the source of a bind exists, or creates it. Blocks, for long if its file system hangs.
+pub(super) fn find_bind_source(source: &Path, creates: bool) -> Result<()> {
+    if source.exists() {
+        return Ok(());
+    }
+    if !creates {
+        return Err(EngineError::Invalid(format!(
+            "invalid mount config for type \"bind\": bind source path does not exist: {}",
+            source.display()
+        )));
+    }
+    std::fs::create_dir_all(source).map_err(EngineError::file("error while creating mount source path", source))
 }
 
 fn insert_once(mounts: &mut BTreeMap<String, MountRecord>, mount: MountRecord) -> Result<()> {

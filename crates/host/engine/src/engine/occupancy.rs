@@ -130,7 +130,7 @@ impl Engine {
     }
 
     /// A path into a volume's directory stands for the volume, and a volume with `o=bind` for its folder.
-    fn data_behind(&self, source: &str) -> String {
+    pub(super) fn data_behind(&self, source: &str) -> String {
         if source.starts_with('/') {
             let path = clean(source);
             let inside = Path::new(&path).strip_prefix(self.inner.config.data_root.join("volumes")).ok();

@@ -40,7 +40,7 @@ impl Engine {
 
     /// The time that a container has spent frozen for backups. A probe during which it grows says nothing.
     pub fn time_frozen(&self, key: &str) -> Duration {
-        self.find(key).map_or(Duration::ZERO, |container| container.time_frozen())
+        self.find(key).map_or(Duration::ZERO, |container| self.time_held(&container))
     }
 
     /// Runs the `pre_stop` hooks within the grace period, and returns the rest of it. `None` is for ever. A failure

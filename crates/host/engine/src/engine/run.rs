@@ -251,9 +251,12 @@ impl Engine {
     pub(super) async fn clean_up(&self, container: &Arc<Container>) {
         let record = container.record();
         self.inner.volumes.release_occupant(record.id.as_str());
-        for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
-            if let Err(error) = self.inner.volumes.unmount(&mount.name, record.id.as_str()).await {
-                tracing::debug!(%error, volume = mount.name, "could not unmount a volume");
+        let named = record.mounts.iter().filter(|mount| mount.kind == "volume");
+        let mut volumes: Vec<String> = named.map(|mount| mount.name.clone()).collect();
+        volumes.extend(self.devices_by_path(&record).into_iter().map(|(name, _)| name));
+        for volume in volumes {
+            if let Err(error) = self.inner.volumes.unmount(&volume, record.id.as_str()).await {
+                tracing::debug!(%error, volume, "could not unmount a volume");
             }
         }
         let merged = container.dir.join("merged");

@@ -17,6 +17,7 @@ use skep_model::storage::is_system_path;
 use skep_os::{locked, try_blocking};
 
 use super::links::Linked;
+use super::mounts::find_bind_source;
 use super::{Engine, restart};
 use crate::boxed;
 use crate::container::*;
@@ -123,6 +124,9 @@ impl Engine {
 
     async fn try_start(&self, container: &Arc<Container>, record: &Arc<ContainerRecord>) -> Result<Launched> {
         self.occupy(record).await?;
+        for (name, access) in self.devices_by_path(record) {
+            self.inner.volumes.mount(&name, record.id.as_str(), access, None).await?;
+        }
         let connection = self.connection()?;
         let image = record.image_id.parse().map_err(|_| EngineError::NoSuchImage(record.image_id.clone()))?;
         let lower = self.inner.images.hold(record.id.as_str(), &image)?;
@@ -182,6 +186,7 @@ impl Engine {
             sealed: Vec::new(),
         };
         let launch = try_blocking(move || job.prepare()).await?;
+        self.check_devices_open(record)?;
         let log = self.open_log(record, true).await?;
         *locked(&container.log) = log;
         let launched = connection.launch(launch).await;
@@ -253,16 +258,8 @@ impl Engine {
                 if record.task.is_some() {
                     self.check_disk(&mount.source).await?;
                 }
-                if creates_source(record, mount) && !Path::new(&mount.source).exists() {
-                    std::fs::create_dir_all(&mount.source)
-                        .map_err(EngineError::file("failed to create", &mount.source))?;
-                }
-                if !Path::new(&mount.source).exists() {
-                    return Err(EngineError::Invalid(format!(
-                        "invalid mount config for type \"bind\": bind source path does not exist: {}",
-                        mount.source
-                    )));
-                }
+                let (source, creates) = (PathBuf::from(&mount.source), creates_source(record, mount));
+                try_blocking(move || find_bind_source(&source, creates)).await?;
                 let mut bind = SpecMount::bind(&mount.destination, &mount.source, &mount.propagation, !mount.rw);
                 if mount.non_recursive {
                     bind = bind.non_recursive();

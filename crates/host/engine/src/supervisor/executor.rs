@@ -38,6 +38,8 @@ impl ExecFailure {
 
 #[derive(Clone)]
 pub(crate) struct SkepExecutor {
+    /// The daemon deletes this file to call off all launches in the container (`engine/devices.rs`).
+    pub(crate) spec_file: Arc<OwnedFd>,
     pub(crate) security: Security,
     pub(crate) user_namespace: Option<Arc<OwnedFd>>,
     /// Compiled filter; empty means none.
@@ -87,6 +89,9 @@ impl SkepExecutor {
 
     fn prepare(&self, spec: &Spec) -> Result<(CString, Vec<CString>, Vec<CString>), ExecFailure> {
         let failed = |what: &str, why: &dyn std::fmt::Display| ExecFailure::new(128, format!("{what}: {why}"));
+        if rustix::fs::fstat(&*self.spec_file).map_err(|e| failed("spec", &e))?.st_nlink == 0 {
+            return Err(ExecFailure::new(128, "the container has been killed".to_owned()));
+        }
         let process = spec.process().as_ref().ok_or_else(|| failed("spec", &"no process"))?;
         let empty = Vec::new();
         let args = process.args().as_ref().unwrap_or(&empty);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use skep_model::error::sentence;
 
@@ -75,7 +76,11 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
     let user_namespace = user_namespace.transpose().map_err(|e| failure(format!("user namespace: {e}")))?;
     let (report_read, report_write) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(|e| failure(e.to_string()))?;
+    let spec_path = Path::new(&launch.bundle).join("config.json");
+    let spec_file = rustix::fs::open(&spec_path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+        .map_err(|e| failure(format!("failed to open {}: {e}", spec_path.display())))?;
     let executor = SkepExecutor {
+        spec_file: Arc::new(spec_file),
         security: launch.security.clone(),
         filter: Arc::new(filter),
         user_namespace: user_namespace.map(Arc::new),

@@ -112,7 +112,8 @@ impl VolumeFiles {
             draft.as_file().set_permissions(Permissions::from_mode(mode))?;
             fchown(&draft, Some(owner.uid()), Some(owner.gid()))?;
             put_in_place(draft.as_file(), draft.path(), &directory.join(name), Durability::Synced)
-        })
+        })?;
+        self.store.check_open(&self.name)
     }
 
     fn inside<T>(&self, action: &str, path: &Path, work: impl FnOnce(RootDir) -> io::Result<T>) -> Result<T> {

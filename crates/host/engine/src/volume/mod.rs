@@ -10,7 +10,7 @@
 //!
 //! A volume that has a home in a swarm has a *marker* beside its data (`store/markers.rs`). It can be set aside, or be
 //! replaced by a copy from another host (`store/copies.rs`), and be sealed against new writers (`store/writers.rs`).
-//! The caller decides when.
+//! The caller decides when. The files of a replicated volume are on a device (`store/devices.rs`).
 
 mod copy;
 mod error;
@@ -28,7 +28,7 @@ pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
 pub use put_back::put_back;
-pub use store::{HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
+pub use store::{DeviceOffer, HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

@@ -3,6 +3,7 @@
 mod compose_folders;
 mod copies;
 mod deletion;
+mod devices;
 mod disks;
 mod homes;
 mod host_folder;
@@ -30,13 +31,14 @@ use skep_os::file::{Durability, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
+pub use self::devices::DeviceOffer;
 pub use self::disks::{MissingDisk, has_files};
 pub use self::host_folder::HostFolder;
 pub use self::scratch::ScratchFolder;
 pub use self::standbys::StandbyFolder;
 use super::gate::Gate;
 use super::types::{Access, Populate, Saved, Seals, Volume, VolumeSpec, VolumeUsage};
-use super::{Result, VolumeError, copy, fill, local};
+use super::{Result, VolumeError, fill, local};
 use crate::boxed;
 
 const DRIVER: &str = "local";
@@ -88,6 +90,7 @@ struct Entry {
     writers: BTreeSet<String>,
     /// Allows one mount, unmount or removal at a time.
     busy: Arc<AsyncMutex<()>>,
+    device: devices::DeviceState,
 }
 
 impl Entry {
@@ -102,6 +105,7 @@ impl Entry {
             mounts: BTreeMap::new(),
             writers: BTreeSet::new(),
             busy: Arc::default(),
+            device: devices::DeviceState::default(),
         }
     }
 
@@ -218,7 +222,7 @@ impl VolumeStore {
         if let Some(volume) = self.existing(&name, container_id) {
             return Ok(volume);
         }
-        let saved = Saved { created_at: skep_os::clock::now(), labels, plugin, options };
+        let saved = Saved { created_at: skep_os::clock::now(), labels, plugin, device: None, options };
         let can_have_home = !is_homeless(&driver, &saved.options, &saved.labels);
         if container_id.is_none() && can_have_home && self.homes().is_elsewhere(&name) {
             return Ok(self.volume(&name, &Entry::new(saved)));
@@ -304,7 +308,7 @@ impl VolumeStore {
 
     /// Whether neither a container nor a swarm needs the volume.
     fn is_dangling(&self, name: &str, entry: &Entry) -> bool {
-        entry.references.is_empty() && !self.has_marker_file(name)
+        entry.references.is_empty() && entry.saved.device.is_none() && !self.has_marker_file(name)
     }
 
     /// Records that a container uses a volume. Only in memory.
@@ -366,6 +370,7 @@ impl VolumeStore {
         access: Access,
         populate: Option<Populate>,
     ) -> Result<PathBuf> {
+        self.await_usable(name).await?;
         let entry = self.entry(name)?;
         let _alone = entry.busy.lock().await;
         let data = match &entry.saved.plugin {
@@ -378,6 +383,7 @@ impl VolumeStore {
         };
         match self.volumes().get_mut(name) {
             Some(entry) => {
+                self.check_entry_open(name, entry)?;
                 if access == Access::Write {
                     self.add_writer(name, entry, container_id)?;
                 }
@@ -406,7 +412,8 @@ impl VolumeStore {
     #[boxed]
     pub async fn unmount(&self, name: &str, container_id: &str) -> Result<()> {
         let Ok(entry) = self.entry(name) else { return Ok(()) };
-        let _alone = entry.busy.lock().await;
+        // An offer stays mounted, and the lock's holder may be waiting for its frozen device.
+        let _alone = if entry.saved.device.is_some() { None } else { Some(entry.busy.lock().await) };
         let (was, last) = match self.volumes().get_mut(name) {
             Some(entry) => (entry.drop_mount(container_id), entry.mounts.is_empty()),
             None => return Ok(()),
@@ -434,8 +441,8 @@ impl VolumeStore {
     #[boxed]
     pub async fn usage(&self, name: &str) -> Result<VolumeUsage> {
         let entry = self.entry(name)?;
-        let data = self.data_dir(name);
-        let size_bytes = try_blocking(move || copy::size(&data).map_err(VolumeError::io("measure", data))).await?;
+        let (store, name) = (self.clone(), name.to_owned());
+        let size_bytes = try_blocking(move || store.measure(&name)).await?;
         Ok(VolumeUsage { size_bytes, references: entry.references.len() as u64 })
     }
 

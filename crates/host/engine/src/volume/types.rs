@@ -77,5 +77,8 @@ pub(super) struct Saved {
     /// `None` for the driver `local`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) plugin: Option<String>,
+    /// The key of the replicated device whose files are bound on `_data`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) device: Option<String>,
     pub(super) options: BTreeMap<String, String>,
 }

@@ -17,7 +17,7 @@ use skep_os::locked;
 use super::deletion::check_has_no_mount;
 use super::markers::{MARKER, REMOVED, SET_ASIDE, read_marker, sync};
 use super::scratch::delete_in_background;
-use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, read_description, write_json};
+use super::{DATA, DESCRIPTION, DRIVER, Entry, VolumeStore, make_folder, read_description, write_json};
 use crate::volume::types::Saved;
 use crate::volume::{Result, VolumeError, copy};
 
@@ -64,7 +64,7 @@ fn move_folder(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Removes a volume's directory if it has no file but the store's own. Returns whether it is gone.
-fn remove_if_empty(folder: &Path) -> bool {
+pub(super) fn remove_if_empty(folder: &Path) -> bool {
     // The kernel checks that the data's directory is empty, so no file that appears meanwhile is lost.
     if fs::remove_dir(folder.join(DATA)).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
         return false;
@@ -73,6 +73,12 @@ fn remove_if_empty(folder: &Path) -> bool {
         let _ = fs::remove_file(folder.join(file));
     }
     fs::remove_dir(folder).is_ok()
+}
+
+pub(super) fn check_unused(name: &str, entry: &Entry) -> Result<()> {
+    let Some(user) = entry.mounts.keys().next() else { return Ok(()) };
+    let user = user.get(..SHORT_ID).unwrap_or(user);
+    Err(VolumeError::Conflict(format!("the volume {name} is still in use by the container {user}; stop it")))
 }
 
 impl VolumeStore {
@@ -108,6 +114,7 @@ impl VolumeStore {
     pub(super) fn set_aside_removed(&self, name: &str) -> Result<bool> {
         let folder = self.folder(name)?;
         let _layout = locked(&self.inner.layout);
+        self.check_is_no_device(name)?;
         let Some(marker) = read_marker(&folder) else { return Ok(false) };
         let record = self.keyed(REMOVED, &marker.key())?;
         self.make_area(REMOVED)?;
@@ -122,18 +129,19 @@ impl VolumeStore {
     /// writing to the old files after a restore.
     pub fn set_aside_unused(&self, name: &str) -> Result<()> {
         self.check_can_be_swapped(name)?;
-        match self.entry(name).ok().and_then(|entry| entry.mounts.into_keys().next()) {
-            None => self.set_aside(name),
-            Some(user) => Err(VolumeError::Conflict(format!(
-                "the volume {name} is still in use by the container {}; stop it",
-                user.get(..SHORT_ID).unwrap_or(&user)
-            ))),
+        if let Ok(entry) = self.entry(name) {
+            check_unused(name, &entry)?;
         }
+        self.set_aside(name)
     }
 
     /// Fails if something is mounted in the volume. After the next boot it would cover the files that took its place.
     pub fn check_can_be_swapped(&self, name: &str) -> Result<()> {
         self.check_replaceable(name)?;
+        // An offer is withdrawn before other files take its place.
+        if self.is_replicated(name) {
+            return Ok(());
+        }
         check_has_no_mount(&self.folder(name)?)
     }
 
@@ -221,12 +229,18 @@ impl VolumeStore {
 
     /// Adds up the sizes of a volume's files.
     pub fn measure(&self, name: &str) -> Result<u64> {
+        if self.is_replicated(name) {
+            return self.measure_device(name);
+        }
         let data = self.folder(name)?.join(DATA);
         copy::size(&data).map_err(VolumeError::io("measure", data))
     }
 
     /// Like [`Self::measure`], and finds the files that release 0.2.0 has replaced in the same walk.
     pub fn examine(&self, name: &str) -> Result<(u64, ReplacedFiles)> {
+        if self.is_replicated(name) {
+            return Ok((self.measure_device(name)?, ReplacedFiles::default()));
+        }
         let data = self.folder(name)?.join(DATA);
         let mut replaced = ReplacedFiles::default();
         let bytes = copy::size_visiting(&data, |entry| {
@@ -282,6 +296,12 @@ impl VolumeStore {
     /// `clear` is told whether the volume is mounted.
     pub(super) fn vacate(&self, name: &str, clear: impl FnOnce(bool) -> Result<()>) -> Result<()> {
         self.check_replaceable(name)?;
+        self.check_is_no_device(name)?;
+        self.free_name(name, clear)
+    }
+
+    /// Like [`Self::vacate`], for a volume of any kind.
+    pub(super) fn free_name(&self, name: &str, clear: impl FnOnce(bool) -> Result<()>) -> Result<()> {
         let withdrawn = {
             let mut volumes = self.volumes();
             let withdrawn = volumes.remove(name);
@@ -301,7 +321,7 @@ impl VolumeStore {
     }
 
     /// Returns the folder's new path.
-    fn move_aside(&self, name: &str, folder: &Path) -> Result<PathBuf> {
+    pub(super) fn move_aside(&self, name: &str, folder: &Path) -> Result<PathBuf> {
         let area = self.make_area(SET_ASIDE)?;
         let marker = read_marker(folder);
         let key = marker.as_ref().map(Marker::key).filter(|key| !area.join(key).exists());

@@ -98,7 +98,7 @@ impl VolumeStore {
         }
         self.entry(source).is_ok_and(|entry| {
             is_homeless(entry.driver(), &entry.saved.options, &entry.saved.labels)
-                || (!self.has_marker_file(source) && has_files(&self.data_dir(source)))
+                || (entry.saved.device.is_none() && !self.has_marker_file(source) && has_files(&self.data_dir(source)))
         })
     }
 

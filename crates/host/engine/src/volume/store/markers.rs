@@ -66,6 +66,7 @@ impl VolumeStore {
     pub fn mark(&self, name: &str, marker: &Marker) -> Result<()> {
         let folder = self.folder(name)?;
         let _layout = locked(&self.inner.layout);
+        self.check_is_no_device(name)?;
         self.write_marker(&folder, marker)?;
         // The volume may be so new that its own name is not on disk yet.
         sync(&self.inner.root)?;
@@ -151,11 +152,10 @@ impl VolumeStore {
     }
 
     /// Moves the directory of a volume that is being removed to `scratch`. Its marker becomes a record of the removal
-    /// first, which tells it from a volume whose folder has vanished.
+    /// first, which tells it from a volume whose folder has vanished. Needs the layout's lock.
     pub(super) fn take_away(&self, name: &str, scratch: &Path, if_marked: IfMarked) -> Result<()> {
         let folder = self.inner.root.join(name);
         let marker_path = folder.join(MARKER);
-        let _layout = locked(&self.inner.layout);
         if if_marked == IfMarked::Keep && self.has_marker_file(name) {
             return Err(VolumeError::Conflict(format!("remove {name}: the volume has the data of a service")));
         }

@@ -6,8 +6,9 @@ use serde_json::json;
 use skep_image::{Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
 use skep_os::file::sync_directory;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 
+use super::devices::name_is_taken;
 use super::markers::SET_ASIDE;
 use super::{ANONYMOUS_LABEL, Entry, IfMarked, VolumeStore, deletion, plugins};
 use crate::boxed;
@@ -41,17 +42,18 @@ impl VolumeStore {
             Err(VolumeError::NoSuchVolume(_)) if force => return Ok(()),
             found => found?,
         };
+        if entry.saved.device.is_some() && if_marked == IfMarked::Remove {
+            let (store, name) = (self.clone(), name.to_owned());
+            return try_blocking(move || store.remove_device(&name)).await;
+        }
         let _alone = entry.busy.lock().await;
         let removed = {
             let mut volumes = self.volumes();
             match volumes.get(name) {
                 None => return Ok(()),
-                Some(entry) if !entry.references.is_empty() || !entry.mounts.is_empty() => {
-                    let containers = entry.references.union(&entry.mounts.keys().cloned().collect()).cloned().collect();
-                    return Err(VolumeError::InUse { name: name.to_owned(), containers });
-                }
+                Some(entry) if entry.saved.device.is_some() => return Err(name_is_taken(name)),
                 Some(entry) => {
-                    self.check_unsealed(name, entry)?;
+                    self.check_removable(name, entry)?;
                     volumes.remove(name)
                 }
             }
@@ -81,6 +83,14 @@ impl VolumeStore {
         Ok(())
     }
 
+    pub(super) fn check_removable(&self, name: &str, entry: &Entry) -> Result<()> {
+        if !entry.references.is_empty() || !entry.mounts.is_empty() {
+            let containers = entry.references.union(&entry.mounts.keys().cloned().collect()).cloned().collect();
+            return Err(VolumeError::InUse { name: name.to_owned(), containers });
+        }
+        self.check_unsealed(name, entry)
+    }
+
     fn remove_files(&self, name: &str, options: &BTreeMap<String, String>, if_marked: IfMarked) -> Result<()> {
         let data = self.data_dir(name);
         local::unmount_options(options, &data)?;
@@ -89,7 +99,11 @@ impl VolumeStore {
             return Ok(());
         }
         let scratch = self.scratch();
-        self.take_away(name, &scratch, if_marked)?;
+        {
+            let _layout = locked(&self.inner.layout);
+            self.check_is_no_device(name)?;
+            self.take_away(name, &scratch, if_marked)?;
+        }
         // Otherwise a power failure could bring the volume back with a part of its files.
         match sync_directory(&self.inner.root) {
             Ok(()) => deletion::delete(&scratch),

@@ -17,7 +17,7 @@ use crate::volume::{Result, copy};
 fn from_memory(entry: &Entry) -> LocalVolume {
     LocalVolume {
         marker: None,
-        is_replicated: false,
+        is_replicated: entry.saved.device.is_some(),
         is_homeless: is_homeless(entry.driver(), &entry.saved.options, &entry.saved.labels),
         is_empty: entry.mounts.is_empty(),
         stack: entry.saved.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
@@ -66,6 +66,11 @@ impl VolumeStore {
 
     /// Returns `None` if the volume's data has vanished.
     fn with_disk_facts(&self, name: &str, volume: LocalVolume) -> Option<LocalVolume> {
+        // Its device may be frozen.
+        if volume.is_replicated {
+            let marker = read_marker(&self.inner.root.join(name));
+            return Some(LocalVolume { is_empty: marker.is_none(), marker, ..volume });
+        }
         // Its data may be on a server that does not answer.
         if volume.is_homeless {
             return Some(LocalVolume { is_empty: false, ..volume });

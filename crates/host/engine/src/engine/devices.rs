@@ -1,0 +1,88 @@
+//! The containers that use replicated volumes (ADR 0054), and their end when this host's copy has lost.
+//!
+//! No process escapes the kill, wherever its start or exec has got to:
+//!
+//! 1. The offer is closed. A start checks that after it has written the runtime spec.
+//! 2. The runtime spec is deleted. A new process checks that after it has joined the container's cgroup.
+//! 3. Every process in the cgroup gets SIGKILL.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use skep_os::{locked, try_blocking};
+
+use super::Engine;
+use crate::boxed;
+use crate::container::{ContainerRecord, MountRecord};
+use crate::error::{EngineError, Result};
+use crate::handle::Container;
+use crate::volume::Access;
+
+impl Engine {
+    /// Closes an offer, and returns once no process of its users can run its program again. Waits neither for their end
+    /// nor for other operations on them, since both may need the frozen device.
+    #[boxed]
+    pub async fn kill_users_of_device(&self, name: &str, key: &str) -> Result<()> {
+        let (engine, name, key) = (self.clone(), name.to_owned(), key.to_owned());
+        try_blocking(move || {
+            let users = engine.inner.volumes.close_device(&name, &key);
+            let mut outcome = Ok(());
+            for container in users.iter().filter_map(|id| engine.find(id).ok()) {
+                tracing::warn!(container.id = %container.id, volume = name, "killing a user of a closed volume");
+                if let Err(error) = engine.kill_without_waiting(&container) {
+                    let text = format!("cannot kill {}, which uses the volume {name}: {error}", container.name());
+                    outcome = Err(EngineError::Internal(text));
+                }
+            }
+            outcome
+        })
+        .await
+    }
+
+    fn kill_without_waiting(&self, container: &Container) -> io::Result<()> {
+        let _pass = self.interrupt_freezes(container, "killed");
+        match std::fs::remove_file(self.oci_bundle(&container.id).join("config.json")) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => self.cgroup(&container.record()).kill_without_waiting(&self.inner.features),
+        }
+    }
+
+    /// Returns the replicated volume whose files a mount gives to its container.
+    fn device_behind(&self, mount: &MountRecord) -> Option<String> {
+        let source = match mount.kind.as_str() {
+            "volume" => self.data_behind(&mount.name),
+            "bind" => mount.source.clone(),
+            _ => return None,
+        };
+        Some(self.data_behind(&source)).filter(|name| self.inner.volumes.is_replicated(name))
+    }
+
+    pub(super) fn devices_of(&self, record: &ContainerRecord) -> BTreeSet<String> {
+        record.mounts.iter().filter_map(|mount| self.device_behind(mount)).collect()
+    }
+
+    /// Returns the replicated volumes that a container mounts by their path on the host. It is their user, too.
+    pub(super) fn devices_by_path(&self, record: &ContainerRecord) -> Vec<(String, Access)> {
+        let by_path = |mount: &MountRecord| {
+            let name = self.device_behind(mount).filter(|name| *name != mount.name)?;
+            Some((name, Access::of(mount.rw)))
+        };
+        record.mounts.iter().filter_map(by_path).collect()
+    }
+
+    pub(super) fn check_devices_open(&self, record: &ContainerRecord) -> Result<()> {
+        Ok(self.devices_of(record).iter().try_for_each(|name| self.inner.volumes.check_open(name))?)
+    }
+
+    pub(super) fn has_stalled_device(&self, record: &ContainerRecord) -> bool {
+        self.devices_of(record).iter().any(|name| self.inner.volumes.is_stalled(name))
+    }
+
+    /// Reads a clock that runs while the container or one of its devices is frozen. Checks do not count that time.
+    pub(super) fn time_held(&self, container: &Container) -> Duration {
+        let devices = self.devices_of(&container.record());
+        let stalled: Duration = devices.iter().map(|name| self.inner.volumes.time_stalled(name)).sum();
+        stalled + locked(&container.frozen_time).total()
+    }
+}
