@@ -6,6 +6,7 @@ use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
 use skep_model::kubernetes::services::ClusterService;
 use skep_model::service::{Protocol, ServiceSpec};
 use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
+use skep_model::volume::Volume;
 use skep_store::View;
 
 /// Every host listens on this port while the Kubernetes API is on.
@@ -22,7 +23,9 @@ pub fn swarm_ports(view: &View) -> BTreeSet<(Protocol, u16)> {
     ];
     let managers = view.nodes().filter_map(|node| node.manager.as_ref());
     let of_managers = managers.map(|manager| manager.address.port()).chain(kubernetes_port(&view.settings()));
-    of_managers.map(|port| (Protocol::Tcp, port)).chain(fixed).collect()
+    let of_volumes =
+        view.all::<Volume>().filter_map(|volume| Some(volume.status.replication.pair.as_ref()?.link.as_ref()?.port));
+    of_managers.chain(of_volumes).map(|port| (Protocol::Tcp, port)).chain(fixed).collect()
 }
 
 /// The port of the Kubernetes API, while that is switched on.

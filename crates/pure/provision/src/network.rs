@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use skep_model::encryption::is_public;
+use skep_model::volume::replication;
 
 use crate::host::{Facts, Firewall};
 
@@ -112,8 +113,12 @@ impl Firewall {
     }
 
     /// Returns a script that opens `ports` to the peers, and perhaps the proxy's to everybody. It can be repeated.
+    ///
+    /// Peers with a private address also get the ports of replicated volumes, on which nothing listens until then.
     pub fn opening(self, peers: &[Ipv4Addr], ports: &[Port], with_web: bool) -> String {
         let mut rules = Vec::new();
+        let private_peers = peers.iter().filter(|peer| !is_public(**peer));
+        let (first, last) = replication::PORTS.into_inner();
         match self {
             Self::Ufw => {
                 for protocol in ["tcp", "udp"] {
@@ -123,16 +128,21 @@ impl Firewall {
                         format!("ufw allow from {peer} to any port {numbers} proto {protocol} comment skep")
                     }));
                 }
+                for peer in private_peers {
+                    rules.push(format!("ufw allow from {peer} to any port {first}:{last} proto tcp comment skep"));
+                }
                 rules.extend(with_web.then(|| "ufw allow 80,443/tcp comment skep".to_owned()));
                 rules.join("\n")
             }
             Self::Firewalld => {
+                let rule = |peer: &Ipv4Addr, port: String, protocol: &str| {
+                    let rule = format!("rule family=ipv4 source address={peer} port port={port} protocol={protocol}");
+                    format!("--add-rich-rule='{rule} accept'")
+                };
                 for (number, protocol) in ports.iter().map(|port| port.parts()) {
-                    let rule = |peer| {
-                        format!("rule family=ipv4 source address={peer} port port={number} protocol={protocol} accept")
-                    };
-                    rules.extend(peers.iter().map(|peer| format!("--add-rich-rule='{}'", rule(peer))));
+                    rules.extend(peers.iter().map(|peer| rule(peer, number.to_string(), protocol)));
                 }
+                rules.extend(private_peers.map(|peer| rule(peer, format!("{first}-{last}"), "tcp")));
                 rules.extend(with_web.then(|| "--add-port=80/tcp --add-port=443/tcp".to_owned()));
                 if rules.is_empty() {
                     String::new()
@@ -181,5 +191,17 @@ mod tests {
         let refusal = |managers| far_managers(&hosts.each_ref(), &addresses, &heard, managers);
         assert_eq!(refusal(&[0, 1]), None);
         assert!(refusal(&[0, 1, 2]).unwrap().contains("between b and c takes 150 ms"));
+    }
+
+    #[test]
+    fn the_ports_of_replicated_volumes_are_opened_to_private_peers_only() {
+        let peers = [Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(203, 0, 113, 2)];
+        for (firewall, rule) in [
+            (Firewall::Ufw, "from 10.0.0.2 to any port 7800:7927 proto tcp"),
+            (Firewall::Firewalld, "address=10.0.0.2 port port=7800-7927 protocol=tcp accept'"),
+        ] {
+            assert!(firewall.opening(&peers, &ports(DATA_PATH_PORT), false).contains(rule));
+            assert!(!firewall.opening(&peers[1..], &ports(DATA_PATH_PORT), false).contains("7800"));
+        }
     }
 }
