@@ -3,7 +3,9 @@
 pub(crate) mod companions;
 mod logging;
 mod reload;
+mod replicated;
 mod service_manager;
+mod sys;
 pub(crate) mod teardown;
 pub(crate) mod upgrade;
 
@@ -345,6 +347,10 @@ async fn serve(
     } else {
         tracing::info!("stopping the daemon; containers go on running");
     }
+    replicated::await_thaws(engine.volumes()).await;
+    if !with_host {
+        replicated::limit_stop(engine.volumes());
+    }
     stop.cancel();
     let _ = server.await;
     if !with_host {
@@ -353,6 +359,8 @@ async fn serve(
     node.shutdown().await;
     if with_host {
         engine.stop_with_host(&|time| notify(Notice::NeedsTime(time))).await;
+        notify(Notice::NeedsTime(replicated::LONGEST_UNMOUNT));
+        replicated::unmount_all(engine.volumes()).await;
         net.end_companions().await;
     }
     engine.close().await;

@@ -75,6 +75,7 @@ pub async fn stage_copy(
 ) -> Result<()> {
     stage.check_swappable(&engine)?;
     source.await_writers(&engine).await?;
+    engine.volumes().await_usable(&source.name).await?;
     let runtime = Handle::current();
     on_thread(move || stage.keep(&engine, &source.copy(&engine, &runtime, &progress)?)).await
 }
@@ -84,6 +85,7 @@ pub async fn stage_copy(
 #[boxed]
 pub async fn read(engine: Engine, source: Source) -> Result<(u64, ByteStream)> {
     source.await_writers(&engine).await?;
+    engine.volumes().await_usable(&source.name).await?;
     let (runtime, name) = (Handle::current(), source.name.clone());
     let (survey, copy) = on_thread(move || {
         let store = engine.volumes();
@@ -120,6 +122,7 @@ impl Source {
 
     /// Returns the volume's folder, if it is still the copy that the manager meant.
     fn folder(&self, store: &VolumeStore) -> Result<PathBuf> {
+        store.check_open(&self.name)?;
         if store.marker(&self.name) != self.marker {
             return Err(self.failed("it was moved, removed or replaced meanwhile; try again"));
         }

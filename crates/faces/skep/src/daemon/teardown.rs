@@ -14,7 +14,7 @@ use skep_engine::container::ListOptions;
 use skep_net::Net;
 use skep_node::NetSandboxes;
 
-use super::{PidFile, Settings, logging, running_daemon};
+use super::{PidFile, Settings, logging, replicated, running_daemon};
 use crate::args::DaemonFlags;
 use crate::options::Options;
 
@@ -50,6 +50,7 @@ async fn stop_containers(settings: &Settings) -> anyhow::Result<()> {
         Engine::open_to_stop(settings.engine_config()?, sandboxes).await.context("cannot take over the containers")?;
     engine.stop_with_host(&|_| ()).await;
     let left = engine.list(ListOptions::default());
+    replicated::unmount_all(engine.volumes()).await;
     net.end_companions().await;
     engine.close().await;
     net.close().await;

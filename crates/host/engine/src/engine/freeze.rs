@@ -78,6 +78,10 @@ impl Engine {
     /// processes stand still. They are thawed after `max_pause` at the latest. Freezes may overlap.
     #[boxed]
     pub async fn freeze(&self, volumes: BTreeSet<String>, max_pause: Duration) -> Result<Frozen> {
+        // A process that waits for a frozen device cannot be frozen, and the others would pause in vain.
+        for name in &volumes {
+            self.inner.volumes.await_usable(name).await?;
+        }
         let connection = self.supervisor_that_freezes().await?;
         let released = CancellationToken::new();
         let (report, outcome) = watch::channel(None);

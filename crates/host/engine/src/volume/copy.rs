@@ -36,7 +36,7 @@ pub(super) fn populate(from: &Populate, to: &Path) -> io::Result<bool> {
         Err(error) => return Err(error.into()),
     };
     let source = PathBuf::from(format!("/proc/self/fd/{}/.", source.as_raw_fd()));
-    directory(&source, to, &mut FirstCopies::new())?;
+    tree(&source, to)?;
     Ok(true)
 }
 
@@ -44,10 +44,15 @@ pub(super) fn populate(from: &Populate, to: &Path) -> io::Result<bool> {
 pub fn move_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     match fs::rename(from, to) {
-        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => directory(from, to, &mut FirstCopies::new())?,
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => tree(from, to)?,
         moved => moved?,
     }
     Ok(rustix::fs::syncfs(File::open(to)?)?)
+}
+
+/// Copies a folder's content into an empty one.
+pub(super) fn tree(from: &Path, to: &Path) -> io::Result<()> {
+    directory(from, to, &mut FirstCopies::new())
 }
 
 fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Result<()> {

@@ -11,6 +11,7 @@ mod markers;
 mod plugins;
 mod removal;
 mod scratch;
+mod stalls;
 mod standbys;
 mod successors;
 mod survey;

@@ -11,6 +11,7 @@ mod freezes;
 mod groups;
 mod host;
 mod lifecycle;
+mod replicated;
 mod secrets;
 mod speed;
 mod traps;

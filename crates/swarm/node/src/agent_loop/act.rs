@@ -11,7 +11,7 @@ use skep_agent::spec::pod::by_container;
 use skep_agent::task::{Effect, LISTEN_TIMEOUT, Observation, Started, TaskEvent, ports_awaited};
 use skep_model::TaskId;
 use skep_model::task::Task;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::{Executor, TaskContext};
@@ -38,6 +38,17 @@ pub(super) struct Act {
 }
 
 impl Act {
+    /// A task with a replicated volume takes no turn, because a frozen device would make it keep that from all others.
+    async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        if self.has_replicated_volume() { None } else { self.heavy.acquire().await.ok() }
+    }
+
+    fn has_replicated_volume(&self) -> bool {
+        let assignments = self.assignments.borrow();
+        let mut orders = self.homed.iter().filter_map(|name| assignments.as_ref()?.set.volumes.get(name));
+        orders.any(|order| order.replication.copy.is_some())
+    }
+
     async fn create(&self) -> Result<String, String> {
         self.gate.check(&self.task.id, &self.homed).await?;
         self.executor.create(&self.task, &self.context).await
@@ -91,7 +102,7 @@ impl Act {
         let (pods, id) = (self.pods()?, order.container_id.as_str());
         let result = match order.action {
             Action::Start => {
-                let _turn = self.heavy.acquire().await;
+                let _turn = self.turn().await;
                 let own = by_container(&self.task).nth(order.index).filter(|_| !self.cancel.is_cancelled())?;
                 if let Err(reason) = self.gate.check(&self.task.id, &self.homed).await {
                     return Some(Outcome::Barred(reason));
@@ -142,7 +153,7 @@ impl Act {
                 None => return,
             },
             Effect::Create => {
-                let _turn = self.heavy.acquire().await;
+                let _turn = self.turn().await;
                 if self.cancel.is_cancelled() {
                     return;
                 }
@@ -159,7 +170,7 @@ impl Act {
             }
             Effect::Start => {
                 let started = {
-                    let _turn = self.heavy.acquire().await;
+                    let _turn = self.turn().await;
                     if self.cancel.is_cancelled() {
                         return;
                     }

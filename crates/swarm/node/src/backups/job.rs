@@ -26,8 +26,8 @@ impl Work {
     pub(super) async fn run(self, mut cues: mpsc::UnboundedReceiver<Cue>) {
         let result = match &self.order.job {
             Job::Save { marker, method, details, commands, dump_bytes, had_files } => {
-                self.between(commands, Box::pin(self.save(marker, method, details, *dump_bytes, *had_files, &mut cues)))
-                    .await
+                let save = Box::pin(self.save(marker, method, details, *dump_bytes, *had_files, &mut cues));
+                self.between(commands, self.while_readable(save)).await
             }
             Job::SaveState { details } => Box::pin(self.save_state(details)).await,
             Job::Restore { snapshot, marker, labels, folder, spares_folder, load, private_files, .. } => {
@@ -51,6 +51,19 @@ impl Work {
             }
         };
         self.processes.reporter.send(Event::Ended(self.volume().to_owned(), result));
+    }
+
+    /// Cancels `save` if its replicated volume closes or stays frozen. That frees its turn and the run's other jobs at
+    /// once, although its process may be unable to end.
+    async fn while_readable(&self, mut save: impl Future<Output = Result<JobResult>> + Unpin) -> Result<JobResult> {
+        let reason = tokio::select! {
+            result = &mut save => return result,
+            error = self.engine.volumes().until_unreadable(self.volume()) => sentence(&error),
+        };
+        self.processes.reporter.send(Event::Ended(self.volume().to_owned(), Err(reason.clone())));
+        self.processes.cancel.cancel();
+        let _ = save.await;
+        Err(reason)
     }
 
     /// Runs `save` between the commands of the volume's writers. A service without a running task runs none.

@@ -121,12 +121,14 @@ impl Work {
         let action =
             Action::Extract { repository: self.repository(), snapshot, path: path.clone(), folder: restored.clone() };
         self.processes.perform(action, Input::Nothing).await?;
+        self.engine.volumes().await_usable(self.volume()).await.map_err(|error| sentence(&error))?;
         self.check_marker(marker)?;
         let suffix = format!("before-restore-{:.23}", crate::clock::now().to_string()).replace(':', "");
         blocking(move || {
             put_back(&restored, &volume, &path, &suffix).map_err(|error| format!("cannot put {path} in place: {error}"))
         })
         .await?;
+        self.engine.volumes().check_open(self.volume()).map_err(|error| sentence(&error))?;
         Ok(JobResult::Restored)
     }
 

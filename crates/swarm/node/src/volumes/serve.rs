@@ -156,6 +156,7 @@ impl Call {
     /// Checks that the folder on this disk is the volume's data. Otherwise the copy would replace the data with it.
     async fn check_data(&self) -> Result<(), String> {
         let name = &self.request.name;
+        self.engine.volumes().await_usable(name).await.map_err(|error| error.to_string())?;
         let (store, own_name) = (self.engine.volumes().clone(), name.clone());
         let found = skep_os::blocking(move || store.marker(&own_name)).await;
         let is_home =
@@ -201,6 +202,7 @@ impl Call {
                 tracing::info!(volume = self.request.name, node.id = %self.caller, %error, "stopped sending a volume");
             },
             () = self.until_granted_is(false) => {}
+            _ = self.engine.volumes().until_unreadable(&self.request.name) => {}
         }
     }
 }
@@ -233,8 +235,10 @@ impl volumes_server::Volumes for Source {
         let (outgoing, answers) = mpsc::channel(IN_FLIGHT);
         let cancel = self.replace_call(name);
         let stream = Pipe::new(incoming.boxed(), outgoing, cancel.clone());
+        // A thread that waits for a frozen device cannot hang up, and the caller would keep its turn.
+        let answers = ReceiverStream::new(answers).take_until(self.engine.volumes().until_unreadable(name));
         member.spawn(call.serve(volume.mountpoint, stream, self.turns.clone(), cancel));
-        Ok(Response::new(futures_util::stream::iter([description]).chain(ReceiverStream::new(answers)).map(Ok).boxed()))
+        Ok(Response::new(futures_util::stream::iter([description]).chain(answers).map(Ok).boxed()))
     }
 
     async fn update(&self, request: Request<Streaming<Envelope>>) -> Result<Response<Self::UpdateStream>, Status> {

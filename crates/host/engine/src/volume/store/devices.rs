@@ -12,7 +12,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -31,8 +31,9 @@ use crate::volume::{Result, VolumeError};
 
 /// Directory of the devices' mount points, by key. Not a valid volume name.
 const DEVICES: &str = ".devices";
-/// Time for which a new user waits for a frozen device. The managers end a freeze within seconds.
-const THAW_AWAITED: Duration = Duration::from_secs(30);
+/// Time for which a removal waits for backups and standbys to close their files.
+const READERS_AWAITED: Duration = Duration::from_secs(2);
+const UNMOUNT_RETRY: Duration = Duration::from_millis(20);
 
 /// The state of the volume that stands for a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub struct DeviceOffer {
 pub(super) struct DeviceState {
     /// True if new users are refused although the files may be mounted.
     is_closed: bool,
-    stalls: FrozenTime,
+    pub(super) stalls: FrozenTime,
 }
 
 impl Entry {
@@ -141,10 +142,10 @@ impl VolumeStore {
         let scratch = self.scratch();
         {
             let _layout = locked(&self.inner.layout);
-            match self.entry(name).ok().and_then(|entry| entry.saved.device) {
+            match self.device_of(name) {
                 None => return Ok(()),
                 Some(other) if other != key => return Err(name_is_taken(name)),
-                Some(_) => self.unbind(name, |entry| check_unused(name, entry))?,
+                Some(_) => self.unbind(name, Duration::ZERO, |entry| check_unused(name, entry))?,
             }
             self.free_name(name, |_| fs::rename(&folder, &scratch).map_err(VolumeError::io("remove", &folder)))?;
         }
@@ -159,33 +160,60 @@ impl VolumeStore {
             if !self.is_replicated(name) {
                 return Err(VolumeError::Conflict(format!("remove {name}: the volume has just changed; try again")));
             }
-            self.unbind(name, |entry| self.check_removable(name, entry))?;
+            self.unbind(name, READERS_AWAITED, |entry| self.check_removable(name, entry))?;
             self.take_away(name, &scratch, IfMarked::Remove)?;
         }
         self.delete_device_folder(name, &scratch)
     }
 
     /// Closes an offer that passes `check`, and leaves its mount point without files. Needs the layout's lock.
-    fn unbind(&self, name: &str, check: impl FnOnce(&Entry) -> Result<()>) -> Result<()> {
-        let was_closed = {
+    ///
+    /// It stays closed after a failure, which makes its readers end (see [`Self::until_unreadable`]).
+    fn unbind(&self, name: &str, patience: Duration, check: impl FnOnce(&Entry) -> Result<()>) -> Result<()> {
+        {
             let mut volumes = self.volumes();
             let entry = volumes.get_mut(name).ok_or_else(|| VolumeError::NoSuchVolume(name.to_owned()))?;
             check(entry)?;
-            std::mem::replace(&mut entry.device.is_closed, true)
-        };
+            if !entry.device.is_closed {
+                entry.device.is_closed = true;
+                self.note_change();
+            }
+        }
         let data = self.data_dir(name);
+        let began = Instant::now();
         while is_mount_point(&data) {
-            let Err(errno) = unmount(&data, UnmountFlags::NOFOLLOW) else { continue };
-            self.set_closed(name, was_closed);
-            return Err(match errno {
-                Errno::BUSY => VolumeError::Conflict(format!(
-                    "a backup or another program of this host still uses the volume {name}; `fuser -vm {}` names it",
-                    data.display()
-                )),
-                other => VolumeError::io("unmount", data)(other.into()),
-            });
+            match unmount(&data, UnmountFlags::NOFOLLOW) {
+                Ok(()) => {}
+                Err(Errno::BUSY) if began.elapsed() < patience => std::thread::sleep(UNMOUNT_RETRY),
+                Err(Errno::BUSY) => {
+                    return Err(VolumeError::Conflict(format!(
+                        "a program of this host still has files of the volume {name} open; `fuser -vm {}` names it",
+                        data.display()
+                    )));
+                }
+                Err(other) => return Err(VolumeError::io("unmount", data)(other.into())),
+            }
         }
         self.set_aside_stray_files(name)
+    }
+
+    /// Unmounts a device and its offer, which stays as a closed one. This waits for a frozen device.
+    pub fn unmount_device(&self, key: &str) -> Result<()> {
+        for (name, _) in self.device_offers().iter().filter(|(_, offered)| offered == key) {
+            let _layout = locked(&self.inner.layout);
+            self.unbind(name, READERS_AWAITED, |entry| check_unused(name, entry))?;
+        }
+        let point = self.keyed(DEVICES, key)?;
+        if is_mount_point(&point) {
+            unmount(&point, UnmountFlags::NOFOLLOW)
+                .map_err(|errno| VolumeError::io("unmount", &point)(errno.into()))?;
+        }
+        self.remove_device_mount_point(key)
+    }
+
+    /// Returns the keys of the devices that have a mount point.
+    pub fn devices(&self) -> Result<Vec<String>> {
+        self.keys(DEVICES)
     }
 
     /// Keeps the files that a program of the host has written into the bare mount point.
@@ -230,8 +258,12 @@ impl VolumeStore {
         self.keyed(REMOVED, &marker.key()).is_ok_and(|record| record.exists())
     }
 
+    pub(super) fn device_of(&self, name: &str) -> Option<String> {
+        self.volumes().get(name)?.saved.device.clone()
+    }
+
     pub fn is_replicated(&self, name: &str) -> bool {
-        self.volumes().get(name).is_some_and(|entry| entry.saved.device.is_some())
+        self.device_of(name).is_some()
     }
 
     /// Only the methods of this file may mark, move or replace the folder of an offer.
@@ -271,46 +303,9 @@ impl VolumeStore {
             return Ok(());
         }
         Err(VolumeError::Conflict(format!(
-            "the replicated volume {name} is closed on this node, until the managers confirm that its copy here is \
-             the valid one; `skep volume ls` on a manager shows its home"
+            "the replicated volume {name} is closed on this node: it is moving, or the managers have yet to confirm \
+             this copy; `skep volume ls` on a manager shows its home"
         )))
-    }
-
-    /// Notes whether the volume's device is frozen. Meanwhile new users wait, and no check of the others fails.
-    pub fn set_stalled(&self, name: &str, is_stalled: bool) {
-        let mut volumes = self.volumes();
-        let Some(entry) = volumes.get_mut(name).filter(|entry| entry.saved.device.is_some()) else { return };
-        match (entry.device.stalls.is_running(), is_stalled) {
-            (false, true) => entry.device.stalls.begin(),
-            (true, false) => entry.device.stalls.end(),
-            (true, true) | (false, false) => return,
-        }
-        self.note_change();
-    }
-
-    pub fn is_stalled(&self, name: &str) -> bool {
-        self.volumes().get(name).is_some_and(|entry| entry.device.stalls.is_running())
-    }
-
-    /// Returns the time for which the volume's device has been frozen, in all.
-    pub(crate) fn time_stalled(&self, name: &str) -> Duration {
-        self.volumes().get(name).map_or(Duration::ZERO, |entry| entry.device.stalls.total())
-    }
-
-    /// Waits for the end of a short freeze. Fails after a longer one, or if the volume is a closed offer.
-    pub async fn await_usable(&self, name: &str) -> Result<()> {
-        let mut changes = self.changes();
-        let deadline = tokio::time::Instant::now() + THAW_AWAITED;
-        while self.is_stalled(name) {
-            self.check_open(name)?;
-            if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
-                return Err(VolumeError::Conflict(format!(
-                    "the replicated volume {name} is frozen, because this node reaches neither its second copy nor \
-                     the managers; try again when either is back"
-                )));
-            }
-        }
-        self.check_open(name)
     }
 
     /// Returns the used bytes of an offer's file system. Unlike a walk, this never waits for the device.

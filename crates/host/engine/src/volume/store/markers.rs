@@ -54,11 +54,12 @@ pub(super) fn sync(directory: &Path) -> Result<()> {
 }
 
 impl VolumeStore {
-    /// Reads a volume's marker from the disk. Returns `None` also if its data is gone.
+    /// Reads a volume's marker from the disk. Returns `None` also if its data is gone, or its offer is closed.
     pub fn marker(&self, name: &str) -> Option<Marker> {
         let folder = self.folder(name).ok()?;
         let _layout = locked(&self.inner.layout);
         self.rediscover(name);
+        self.check_open(name).ok()?;
         read_marker(&folder)
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the store with a real directory and real mounts (as root).
 
+mod devices;
 mod homes;
 
 use std::os::unix::fs::MetadataExt as _;
