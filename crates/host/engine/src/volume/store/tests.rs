@@ -10,7 +10,7 @@ use skep_image::no_events;
 use skep_model::Labels;
 
 use super::*;
-use crate::volume::VolumePruneReport;
+use crate::volume::{VolumePruneReport, copy};
 
 async fn store() -> (tempfile::TempDir, VolumeStore) {
     let dir = tempfile::tempdir().unwrap();
