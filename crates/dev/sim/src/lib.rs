@@ -21,6 +21,7 @@
 //! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
 //!   and edit its services;
 //! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry;
+//! - in others (`replication_run`), the kernel's DRBD under replicated volumes, with disks that fail;
 //! - in others (`workload_run`), users of kubectl, whose requests pass the real `skep-kube`.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
@@ -47,6 +48,7 @@ mod dice;
 mod log;
 mod net;
 mod node_ids;
+mod replication_run;
 mod run;
 mod script;
 mod stack_run;
@@ -57,6 +59,7 @@ mod world;
 use std::fmt;
 
 pub use automation_run::run_automation;
+pub use replication_run::run_replication;
 pub use run::{Options, Outcome, run, run_large};
 pub use script::play;
 pub use stack_run::run_stacks;

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_large, run_stacks, run_workloads};
+use skep_sim::{
+    LogKind, Options, Outcome, Tally, run, run_automation, run_large, run_replication, run_stacks, run_workloads,
+};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -43,6 +45,9 @@ struct Arguments {
     /// Add so many dead nodes that the rules of a large swarm apply
     #[arg(long, conflicts_with_all = ["play", "stacks", "automation", "workloads"])]
     large: bool,
+    /// Convert, grow and move replicated volumes, and break their links and disks, instead of the usual requests
+    #[arg(long, conflicts_with_all = ["play", "stacks", "automation", "workloads", "large"])]
+    replication: bool,
 }
 
 impl Arguments {
@@ -55,6 +60,8 @@ impl Arguments {
             run_automation(options)
         } else if self.workloads {
             run_workloads(options)
+        } else if self.replication {
+            run_replication(options)
         } else if self.large {
             run_large(options)
         } else {
@@ -66,9 +73,10 @@ impl Arguments {
         let stacks = if self.stacks { " --stacks" } else { "" };
         let automation = if self.automation { " --automation" } else { "" };
         let workloads = if self.workloads { " --workloads" } else { "" };
+        let replication = if self.replication { " --replication" } else { "" };
         let large = if self.large { " --large" } else { "" };
         let model = if self.model { " --model" } else { "" };
-        format!("cargo xtask sim{stacks}{automation}{workloads}{large} --seed {seed} --trace{model}")
+        format!("cargo xtask sim{stacks}{automation}{workloads}{large}{replication} --seed {seed} --trace{model}")
     }
 }
 

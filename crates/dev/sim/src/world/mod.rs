@@ -77,6 +77,7 @@ pub(crate) enum Event {
     BeginAgain { host: HostId, life: u64 },
     LeaseEnds { host: HostId, task: TaskId },
     FreezeEnds { number: u64 },
+    Kernel { host: HostId },
     Leave { host: HostId, life: u64 },
     Join { host: HostId },
     Ask { number: u64, host: HostId, hops: u32 },
@@ -315,6 +316,7 @@ impl World {
             // The supervisor is another process.
             Event::LeaseEnds { .. }
             | Event::FreezeEnds { .. }
+            | Event::Kernel { .. }
             | Event::Stream { .. }
             | Event::ContainerEnds { .. }
             | Event::Ask { .. }
@@ -354,6 +356,7 @@ impl World {
             Event::Automation { host, life, what } if self.lives(host, life) => self.automation_due(host, what),
             Event::Fault(fault) => self.fault(fault),
             Event::Join { host } => self.join(host),
+            Event::Kernel { host } => self.kernel_due(host),
             Event::LeaseEnds { host, task } => self.lease_ends(host, &task),
             Event::FreezeEnds { number } => self.freeze_ends(number),
             Event::Ask { number, host, hops } => self.ask(number, host, hops),
@@ -520,6 +523,7 @@ impl World {
                 let running: Vec<TaskId> = self.hosts[host.0].engine.running().cloned().collect();
                 running.iter().for_each(|task| self.write_volumes(task));
                 self.lose_freezes(host);
+                self.lose_devices(host);
                 let watch = &mut self.watch;
                 self.hosts[host.0].engine.power_off(|task| watch.ended(task));
                 std::mem::take(&mut self.hosts[host.0].placed).into_keys().for_each(|key| watch.left(&key));

@@ -4,8 +4,9 @@
 //! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a
 //! move, and `mirroring` those of a standby. `jobs` and its `children` back up to a `target` and restore from it, with
 //! the `freezer`. `records`, `runs` and `replacements` follow the leader's records in the log. All of them show the
-//! invariants their `events`.
+//! invariants their `events`. `blocks` has the copies of replicated volumes.
 
+mod blocks;
 mod children;
 mod containers;
 mod copying;
@@ -32,6 +33,7 @@ use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
+use self::blocks::{BlockDue, BlockKeeper, Blocks};
 pub(crate) use self::containers::local_volumes;
 use self::copying::{FetchDue, Fetcher};
 use self::disk::VolumeDisk;
@@ -61,6 +63,8 @@ pub(crate) enum VolumeDue {
     Fetch(FetchDue),
     Update(UpdateDue),
     Job(JobDue),
+    /// The work is for the copy with this key.
+    Block(String, Box<BlockDue>),
 }
 
 /// Numbers of the operations that have succeeded, by volume.
@@ -69,7 +73,7 @@ pub struct Tally {
     pub moves: u64,
     pub snapshots: u64,
     pub restores: u64,
-    /// Promotions of a standby that the leader made by itself.
+    /// Promotions of a standby or a second copy that the leader made by itself.
     pub failovers: u64,
 }
 
@@ -92,6 +96,7 @@ pub(crate) struct Volumes {
     /// Last number that was given to a folder, a write or an attempt to copy.
     serial: u64,
     pub(crate) targets: Targets,
+    pub(crate) blocks: Blocks,
     /// The freezes of all hosts, by their numbers.
     freezes: BTreeMap<u64, Freeze>,
     /// The last stage of each run, by its name.
@@ -111,6 +116,7 @@ struct Keeper {
     fetches: BTreeMap<String, Fetcher>,
     mirrors: Mirrors,
     foreman: Foreman,
+    blocks: BlockKeeper,
     /// Time since which each swap has waited for containers.
     waits_since: BTreeMap<String, Duration>,
     problems: BTreeMap<String, String>,
@@ -130,6 +136,7 @@ impl Volumes {
             records: Records::default(),
             serial: 0,
             targets: Targets::default(),
+            blocks: Blocks::default(),
             freezes: BTreeMap::new(),
             stages: BTreeMap::new(),
             restored: BTreeMap::new(),
@@ -176,6 +183,7 @@ impl World {
             VolumeDue::Fetch(fetch) => self.fetch_due(host, fetch),
             VolumeDue::Update(update) => self.update_due(host, update),
             VolumeDue::Job(what) => self.job_due(host, what),
+            VolumeDue::Block(key, due) => self.block_due(host, key, *due),
         }
     }
 
@@ -212,6 +220,9 @@ impl World {
 
     fn keep_volumes(&mut self, host: HostId) {
         self.volumes.keepers[host.0].is_due = false;
+        if self.volumes.keepers[host.0].blocks.is_in_a_step {
+            return;
+        }
         self.follow_fetch_orders(host);
         let seen = self.host_volumes(host);
         self.follow_standby_orders(host, &seen);
@@ -225,6 +236,11 @@ impl World {
                 self.volumes.disks[host.0].removed.remove(&marker);
             }
         }
+        self.report_volumes(host);
+        self.keep_blocks(host);
+    }
+
+    fn report_volumes(&mut self, host: HostId) {
         let Some(stream) = self.open_stream(host) else { return };
         let report = self.host_volumes(host);
         if self.volumes.keepers[host.0].reported.as_ref() != Some(&report) {
@@ -235,7 +251,7 @@ impl World {
 
     fn host_volumes(&self, host: HostId) -> HostVolumes {
         let keeper = &self.volumes.keepers[host.0];
-        HostVolumes {
+        let mut report = HostVolumes {
             arriving: keeper.fetches.iter().map(|(name, fetch)| (name.clone(), fetch.arrival.clone())).collect(),
             problems: keeper.problems.clone(),
             jobs: keeper.foreman.states.clone(),
@@ -244,7 +260,9 @@ impl World {
                 if search::is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing }
             }),
             ..self.volumes.disks[host.0].report(|name| self.is_mounted(host, name))
-        }
+        };
+        self.report_blocks(host, &mut report);
+        report
     }
 
     /// Reports that a container keeps a volume from being set aside. Tasks that are stopped for a swap get some time.
@@ -283,14 +301,18 @@ impl World {
             Step::EndStandby => self.end_standby(host, name),
             Step::Discard { key } => {
                 if let Some(folder) = disk.discard(&key) {
-                    self.tell(Detail::Story, format!("{host} discards a copy of {name}"));
-                    let rest = self.volumes.disks.iter().flat_map(|disk| disk.copies(name)).collect();
-                    let holds = self.watch.data(&DataEvent::Discarded { name, host, folder: &folder, rest });
-                    self.check(holds);
+                    self.show_discarded(host, name, &folder);
                 }
             }
         }
         true
+    }
+
+    fn show_discarded(&mut self, host: HostId, name: &str, folder: &Folder) {
+        self.tell(Detail::Story, format!("{host} discards a copy of {name}"));
+        let rest = self.volumes.disks.iter().flat_map(|disk| disk.copies(name)).collect();
+        let holds = self.watch.data(&DataEvent::Discarded { name, host, folder, rest });
+        self.check(holds);
     }
 
     /// Creates the service's external volumes on every host, as its user does before creating the service.
@@ -336,6 +358,7 @@ impl World {
     /// Brings back the host's folders that have vanished, and frees its disk.
     pub(crate) fn mend_volumes(&mut self, host: HostId) {
         self.volumes.set_full(host, false);
+        self.mend_blocks(host);
         for name in self.volumes.disks[host.0].hidden_names() {
             self.tell(Detail::Story, format!("{host}: the folder of {name} is back"));
             let clock = self.hosts[host.0].clock(self.now);

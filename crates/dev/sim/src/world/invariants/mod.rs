@@ -28,6 +28,7 @@ mod stacks;
 mod standbys;
 mod status_up;
 mod twice;
+mod two_copies;
 mod workloads;
 
 use std::collections::BTreeMap;
@@ -268,6 +269,7 @@ impl Watch {
                 ("no two services share a published port", Box::new(ports::Ports)),
                 ("task status only moves up", Box::new(status_up::StatusUp::default())),
                 ("restart counts survive failover", Box::new(restarts::Restarts::default())),
+                ("a replicated volume has two copies", Box::new(two_copies::TwoCopies)),
                 ("every move ends", Box::new(homes::Homes)),
                 ("replicas are exact", Box::new(replicas::Replicas)),
                 ("no task without a service", Box::new(orphans::Orphans)),

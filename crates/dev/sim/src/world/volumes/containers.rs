@@ -1,7 +1,7 @@
 //! Containers that mount local volumes: the checks before they are created and started, and their writes.
 //!
 //! A running container writes when it starts, when it ends, around a freeze, and whenever its volume is read. Writes at
-//! other moments would show no further fault.
+//! other moments would show no further fault, except on a host with DRBD, where it writes all the time.
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
@@ -76,14 +76,23 @@ impl World {
         let Some(writer) = self.volumes.mounters.get(task).filter(|_| !self.is_held(task)).cloned() else { return };
         for name in &writer.volumes {
             let write = self.volumes.next_serial();
-            let elsewhere = self.all_hosts().into_iter().filter(|host| *host != writer.host);
-            let elsewhere: Vec<Mounter> = elsewhere.flat_map(|host| self.writers(host, name).cloned()).collect();
-            let Some(folder) = self.volumes.disks[writer.host.0].volumes.get_mut(name) else { continue };
-            folder.writes.insert(write);
-            self.volumes.written_at.insert(folder.id, self.now);
-            let holds = self.watch.data(&DataEvent::Written { name, writer: &writer, folder, write, elsewhere });
-            self.check(holds);
+            match self.volumes.disks[writer.host.0].offered_key(name).cloned() {
+                Some(key) => self.write_block(&writer, &key, write),
+                None => self.acknowledge(name, &writer, write),
+            }
         }
         self.wake_volumes(writer.host);
+    }
+
+    /// Adds a write that has returned to the files that its container sees.
+    pub(super) fn acknowledge(&mut self, name: &str, writer: &Mounter, write: u64) {
+        let mut others = self.all_hosts();
+        others.retain(|host| *host != writer.host && self.completes_writes(*host, name));
+        let elsewhere: Vec<Mounter> = others.into_iter().flat_map(|host| self.writers(host, name).cloned()).collect();
+        let Some(folder) = self.volumes.disks[writer.host.0].volumes.get_mut(name) else { return };
+        folder.writes.insert(write);
+        self.volumes.written_at.insert(folder.id, self.now);
+        let holds = self.watch.data(&DataEvent::Written { name, writer, folder, write, elsewhere });
+        self.check(holds);
     }
 }

@@ -182,7 +182,7 @@ impl World {
             disk.set_aside(name, clock);
             return self.plan_fetch(host, fetcher, Duration::from_millis(1), Work::Install);
         }
-        disk.volumes.insert(name.clone(), Folder { id, marker, writes: fetcher.staged.clone() });
+        disk.volumes.insert(name.clone(), Folder { id, marker, writes: fetcher.staged.clone(), block_key: None });
         self.move_reaches(Stage::Installed, name, fetcher.source, host);
     }
 }

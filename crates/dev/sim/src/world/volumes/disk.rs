@@ -6,6 +6,8 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy, StandbyCopy};
 
+use super::blocks::Block;
+
 /// Content of a copy: the numbers of its writes. No number is used twice in a world.
 pub(crate) type Writes = BTreeSet<u64>;
 
@@ -16,6 +18,8 @@ pub(crate) struct Folder {
     pub(crate) id: u64,
     pub(crate) marker: Option<Marker>,
     pub(crate) writes: Writes,
+    /// Key of the block copy whose content or mount point this is.
+    pub(crate) block_key: Option<String>,
 }
 
 impl Folder {
@@ -25,7 +29,9 @@ impl Folder {
 
     /// Whether the folder has this key, or would have it once it is set aside.
     pub(super) fn has_key(&self, key: &str) -> bool {
-        self.spare_key() == key || self.marker.as_ref().is_some_and(|marker| marker.key() == key)
+        self.spare_key() == key
+            || self.block_key.as_deref() == Some(key)
+            || self.marker.as_ref().is_some_and(|marker| marker.key() == key)
     }
 }
 
@@ -70,6 +76,8 @@ pub(super) struct VolumeDisk {
     pub(super) volumes: BTreeMap<String, Folder>,
     set_aside: BTreeMap<String, SetAside>,
     pub(super) standbys: BTreeMap<String, StandbyFolder>,
+    /// Copies of replicated volumes, by key.
+    pub(super) blocks: BTreeMap<String, Block>,
     /// Volumes that the daemon cannot see for a while, by name.
     hidden: BTreeMap<String, Folder>,
     /// Names of volumes whose data is on a server.
@@ -83,7 +91,11 @@ impl VolumeDisk {
     pub(super) fn report(&self, is_mounted: impl Fn(&str) -> bool) -> HostVolumes {
         let volume = |(name, folder): (&String, &Folder)| {
             let is_empty = folder.writes.is_empty() && !is_mounted(name);
-            (name.clone(), LocalVolume { marker: folder.marker.clone(), is_empty, ..LocalVolume::default() })
+            let is_replicated = folder.block_key.is_some();
+            (
+                name.clone(),
+                LocalVolume { marker: folder.marker.clone(), is_empty, is_replicated, ..LocalVolume::default() },
+            )
         };
         let copy = |(key, SetAside { name, since, folder }): (&String, &SetAside)| {
             let marker = folder.marker.clone();
@@ -111,7 +123,20 @@ impl VolumeDisk {
     pub(super) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Folder> {
         let set_aside = self.set_aside.values().filter(move |copy| copy.name == name).map(|copy| &copy.folder);
         let standby = self.standbys.get(name).map(|standby| &standby.folder);
-        self.volumes.get(name).into_iter().chain(self.hidden.get(name)).chain(set_aside).chain(standby)
+        let folder = self.volumes.get(name).filter(|folder| folder.block_key.is_none());
+        let blocks = self.blocks.values().filter_map(move |block| block.data_of(name));
+        folder.into_iter().chain(self.hidden.get(name)).chain(set_aside).chain(standby).chain(blocks)
+    }
+
+    /// Returns the key of the block copy whose mount point the volume is.
+    pub(super) fn offered_key(&self, name: &str) -> Option<&String> {
+        self.volumes.get(name)?.block_key.as_ref()
+    }
+
+    pub(super) fn close_offer(&mut self, key: &str) {
+        for mount_point in self.volumes.values_mut().filter(|folder| folder.block_key.as_deref() == Some(key)) {
+            mount_point.marker = None;
+        }
     }
 
     /// Creates the volume, unless it exists.

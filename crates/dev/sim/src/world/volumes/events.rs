@@ -157,6 +157,13 @@ pub(crate) enum CopyEvent<'a> {
         is_older_than_stated: bool,
         replaced: Option<u64>,
     },
+    /// The block copy `key` completed a write that its peer does not have, and no disk had failed.
+    OnOneDisk {
+        name: &'a str,
+        host: HostId,
+        key: &'a str,
+        view: &'a View,
+    },
     NextDay,
     /// The faults have ended. No later snapshot has a lower id than this.
     Calm {

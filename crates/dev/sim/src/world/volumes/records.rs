@@ -85,6 +85,7 @@ impl World {
         let (name, status) = (volume.name, volume.status);
         let choice = volume.spec.labels.get(&choice_label(name)).filter(|choice| !old.choices.contains(*choice));
         self.tell_of_record(name, &old.status, status);
+        self.tell_of_pair(name, &old.status, status);
         let is_replaced = self.follow_replacement(view, volume, &old.status, choice.is_some());
         if let Some(choice) = choice {
             self.chosen(view, name, choice);
@@ -124,6 +125,19 @@ impl World {
         }
         if moving.is_finishing() && before.is_none_or(|before| !before.is_finishing()) {
             self.move_reaches(Stage::Stopping, name, home, target);
+        }
+    }
+
+    fn tell_of_pair(&mut self, name: &str, old: &VolumeStatus, new: &VolumeStatus) {
+        let (old, new) = (&old.replication, &new.replication);
+        let Some(pair) = new.pair.as_ref().filter(|_| old.epoch != new.epoch) else { return };
+        let hosts = Vec::from_iter(pair.sides().map(|side| host_of(&side.node).to_string())).join(" and ");
+        self.tell(Detail::Story, format!("{name} is {:?} on {hosts} in epoch {}", pair.phase, new.epoch));
+        if pair.takeover.is_some() && old.pair.as_ref().is_some_and(|old| old.takeover != pair.takeover) {
+            self.volumes.tally.failovers += 1;
+        }
+        if let Some(second) = pair.second_node().filter(|_| self.volumes.dice.percent(40)) {
+            self.spring_ambush(Stage::NewPhase, host_of(&pair.home.node), host_of(second));
         }
     }
 

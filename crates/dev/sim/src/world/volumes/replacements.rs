@@ -54,7 +54,11 @@ impl World {
             self.check_group(view, host, old);
             self.spring_ambush(Stage::Promoted, source, host);
         }
-        if is_chosen {
+        // A takeover, a handover and a conversion give no write up.
+        let converted_key =
+            old.replication.conversion.as_ref().map(|conversion| volume.spec.marker(conversion.epoch).key());
+        let is_converted = folder.as_ref().zip(converted_key).is_some_and(|(folder, key)| folder.has_key(&key));
+        if is_chosen || is_converted || volume.status.replication.pair.is_some() {
             return false;
         }
         let Some(folder) = folder else {

@@ -40,6 +40,12 @@ pub(crate) enum Stage {
     Promoted,
     /// A host has set its standby aside.
     StandbyEnded,
+    /// A block copy has caught up, and its source has not heard of that yet.
+    Resynced,
+    /// A step of a block copy is between a note and its effect.
+    WithinStep,
+    /// The log has a new phase of a pair.
+    NewPhase,
 }
 
 impl Stage {
@@ -68,6 +74,16 @@ impl Stage {
         (Self::Mirrored, "mirrored"),
         (Self::Promoted, "promoted"),
         (Self::StandbyEnded, "standby-ended"),
+    ];
+
+    /// The moments of replicated volumes, of their conversions and of their moves.
+    pub(crate) const OF_PAIRS: [(Self, &str); 6] = [
+        (Self::Resynced, "resynced"),
+        (Self::WithinStep, "within-step"),
+        (Self::NewPhase, "new-phase"),
+        (Self::Stopping, "stopping"),
+        (Self::Installed, "installed"),
+        (Self::Switched, "switched"),
     ];
 
     pub(crate) fn named(word: &str) -> Option<Self> {

@@ -1,0 +1,48 @@
+//! A write to a replicated volume is on two disks, unless a disk has failed or the store says that one copy is left
+//! (ADR 0054). After the faults end, each volume is as its labels ask. `newest_data` checks that no write is lost.
+
+use skep_model::resource::Stored;
+use skep_model::volume::replication::PairPhase;
+use skep_model::volume::{HostVolumes, Volume};
+use skep_store::View;
+
+use super::{Holds, Invariant, Settled};
+use crate::world::volumes::CopyEvent;
+
+pub(crate) struct TwoCopies;
+
+impl Invariant for TwoCopies {
+    fn copies(&mut self, event: &CopyEvent<'_>) -> Holds {
+        let CopyEvent::OnOneDisk { name, host, key, view } = *event else { return Ok(()) };
+        match view.get::<Volume>(name).and_then(|volume| volume.status.replication.pair.as_ref()) {
+            Some(pair) if pair.phase.has_both() && pair.sides().any(|side| side.key == key) => {
+                Err(format!("a write to {name} is only on {host}, and the store says {:?}", pair.phase))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn settled(&mut self, world: &Settled) -> Holds {
+        let Some((_, view)) = world.managers.first() else { return Ok(()) };
+        view.all::<Volume>().try_for_each(|volume| check_at_rest(view, &volume))
+    }
+}
+
+fn check_at_rest(view: &View, volume: &Stored<'_, Volume>) -> Holds {
+    let (name, replication) = (volume.name, &volume.status.replication);
+    let phase = replication.pair.as_ref().map(|pair| pair.phase);
+    let wanted = volume.status.home.node().and(replication.wish).map(|_| PairPhase::InSync);
+    if phase != wanted || replication.conversion.is_some() {
+        return Err(format!("{name} is in the phase {phase:?} and not {wanted:?}: {:?}", replication.problem));
+    }
+    for (key, copy) in view.all::<HostVolumes>().flat_map(|report| report.spec.block_copies_of(name)) {
+        let is_at_rest = match replication.pair.as_ref().filter(|pair| pair.sides().any(|side| side.key == *key)) {
+            Some(pair) => copy.device.is_some_and(|device| device.is_in_sync() && device.bytes >= pair.wanted_bytes),
+            None => copy.note.set_aside_at.is_some() && copy.device.is_none(),
+        };
+        if !is_at_rest {
+            return Err(format!("a copy of {name} stays {copy:?}"));
+        }
+    }
+    Ok(())
+}
