@@ -24,7 +24,7 @@ pub(super) fn task(number: u128, host: usize) -> Mounter {
 }
 
 pub(super) fn folder(id: u64, writes: &[u64]) -> Folder {
-    Folder { id, marker: None, writes: writes.iter().copied().collect() }
+    Folder { id, marker: None, writes: writes.iter().copied().collect(), block_key: None }
 }
 
 /// Shows the last write of `folder`.
