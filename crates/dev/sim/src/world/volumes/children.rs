@@ -126,7 +126,8 @@ impl World {
                 if self.volumes.disks[host.0].is_full {
                     return Err("no space left on device".to_owned());
                 }
-                let folder = Folder { id: self.volumes.next_serial(), marker: Some(marker.clone()), writes, block_key: None };
+                let folder =
+                    Folder { id: self.volumes.next_serial(), marker: Some(marker.clone()), writes, block_key: None };
                 let origin = Restored { run: run.clone(), snapshot: snapshot.clone(), day: self.days_passed };
                 self.volumes.restored.insert(folder.id, origin);
                 self.volumes.disks[host.0].add_set_aside(name, folder, clock);

@@ -99,15 +99,18 @@ pub(in crate::volumes) fn choose(
 pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record]) -> Option<&'a NodeId> {
     let can_keep = can_keep(group);
     let has_all = |node: &NodeId| volumes.iter().all(|volume| has_valid_copy(volume, node));
-let weight = |volume: &Record| (volume.tie_to_host().is_some(), volume.status.home.node().is_some_and(has_all), volume.bytes(view));
+    let weight = |volume: &Record| {
+        (volume.tie_to_host().is_some(), volume.status.home.node().is_some_and(has_all), volume.bytes(view))
+    };
     let homes = volumes.iter().filter_map(|volume| Some((weight(volume), volume.status.home.node()?)));
     let fitting = homes.filter(|(_, home)| group.uses.is_empty() || view.node(home).is_some_and(|node| can_keep(node)));
     fitting.max().map(|(_, home)| home)
 }
 
 fn has_valid_copy(volume: &Record, node: &NodeId) -> bool {
-let in_sync = volume.status.replication.pair.as_ref().filter(|pair| pair.phase.has_both());
-volume.status.home.node() == Some(node) || in_sync.is_some_and(|pair| pair.second_node() == Some(node)) }
+    let in_sync = volume.status.replication.pair.as_ref().filter(|pair| pair.phase.has_both());
+    volume.status.home.node() == Some(node) || in_sync.is_some_and(|pair| pair.second_node() == Some(node))
+}
 
 /// Whether a move would stop the group's tasks for a paused node, which starts no others. A group that has data there
 /// depends on that node anyway.
