@@ -127,6 +127,12 @@ setup_released() {
     done
 }
 
+# Installs what scripts/drbd needs. That downloads the VMs' kernels and tools by itself, so apt must have its lists.
+setup_drbd() {
+    setup qemu-system-x86 python3 iproute2 e2fsprogs postgresql openssh-client openssh-server
+    update_packages
+}
+
 # Builds the optimised program, and names it in SKEP_BIN.
 build() {
     SKEP_PROFILE=${SKEP_PROFILE:-quick}
