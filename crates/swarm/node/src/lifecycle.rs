@@ -99,7 +99,7 @@ impl Inner {
         let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.report.clone(), sender));
         let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
-        let volumes = Volumes::new(engine.clone(), executor.clone(), sharing.clone());
+        let volumes = Volumes::new(&config, engine.clone(), executor.clone(), sharing.clone());
         let backups = Backups::new(engine.clone(), config.hostname.clone());
         let host =
             Host { sharing, proxy, backups, volumes, executor: executor.clone(), engine, sandboxes: sandboxes.clone() };
@@ -343,6 +343,7 @@ impl Inner {
         self.end_membership(force).await?;
         if let Some(host) = &self.host {
             host.sandboxes.disconnect_from_swarm(&host.engine).await;
+            host.volumes.take_copies_down().await;
         }
         Ok(())
     }

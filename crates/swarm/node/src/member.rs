@@ -5,7 +5,7 @@ mod departure;
 mod role;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -331,16 +331,19 @@ impl Member {
         if known { LocalState::Active } else { LocalState::Pending }
     }
 
+    /// A worker without `--advertise-addr` learns its address from the leader.
+    pub(crate) fn advertised_address(&self) -> Option<IpAddr> {
+        let (node_id, advertised) = self.with_state(|state| (state.node_id.clone(), state.advertise.ip()));
+        if !advertised.is_unspecified() {
+            return Some(advertised);
+        }
+        Some(self.assignments.borrow().as_ref()?.set.nodes.get(&node_id)?.vtep.into())
+    }
+
     pub(crate) fn info(&self) -> SwarmInfo {
         let manager = self.manager();
         let view = manager.as_ref().map(|m| m.view());
-        let own = self.assignments.borrow().as_ref().and_then(|o| o.set.nodes.get(&self.node_id()).map(|n| n.vtep));
-        let advertise = self.with_state(|s| s.advertise.ip());
-        let node_addr = match own {
-            _ if !advertise.is_unspecified() => advertise.to_string(),
-            Some(vtep) => vtep.to_string(),
-            None => String::new(),
-        };
+        let node_addr = self.advertised_address().map(|address| address.to_string()).unwrap_or_default();
         SwarmInfo {
             node_id: Some(self.node_id()),
             cluster_id: self.tls.current().identity.cluster_id.to_string(),

@@ -171,6 +171,10 @@ pub(crate) fn without_secrets(set: &AssignmentSet) -> AssignmentSet {
         if let Duty::Fetch { images, .. } | Duty::Standby { images, .. } = &mut order.duty {
             images.clear();
         }
+        if let Some(copy) = &mut order.replication.copy {
+            copy.images.clear();
+            copy.link.iter_mut().for_each(|link| link.secret.0.clear());
+        }
     }
     set
 }

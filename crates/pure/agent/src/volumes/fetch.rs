@@ -72,7 +72,10 @@ pub struct Fetch {
 
 /// Whether the leader is stopping the volume's tasks for the last round.
 pub fn is_last_due(order: Option<&VolumeOrder>) -> bool {
-    order.is_some_and(|order| matches!(order.duty, Duty::Fetch { is_last: true, .. }))
+    let Some(order) = order else { return false };
+    let of_conversion =
+        order.replication.copy.is_some() && order.grant().is_some_and(|grant| grant.stop_within.is_some());
+    of_conversion || matches!(order.duty, Duty::Fetch { is_last: true, .. })
 }
 
 impl Fetch {

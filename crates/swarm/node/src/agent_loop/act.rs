@@ -39,8 +39,13 @@ pub(super) struct Act {
 
 impl Act {
     /// A task with a replicated volume takes no turn, because a frozen device would make it keep that from all others.
+    /// It waits for the volume to be mounted.
     async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        if self.has_replicated_volume() { None } else { self.heavy.acquire().await.ok() }
+        if !self.has_replicated_volume() {
+            return self.heavy.acquire().await.ok();
+        }
+        self.cancel.run_until_cancelled(Box::pin(self.gate.await_mounts(&self.task.id, &self.homed))).await;
+        None
     }
 
     fn has_replicated_volume(&self) -> bool {

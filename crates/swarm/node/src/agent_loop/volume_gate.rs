@@ -5,16 +5,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
 use skep_model::assignment::AssignmentSet;
-use skep_model::volume::VolumeOrder;
+use skep_model::volume::{Duty, VolumeOrder};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Executor;
 use super::session::Assignments;
+
+/// A task waits this long for its replicated volumes, as after a boot.
+const MOUNT_AWAITED: Duration = Duration::from_mins(1);
+const MOUNT_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(super) struct VolumeGate {
@@ -49,6 +54,25 @@ impl VolumeGate {
             may_use(name, order.as_ref(), found.as_ref()).inspect_err(|_| self.executor.recheck_volumes())?;
         }
         Ok(())
+    }
+
+    /// Waits for a limited time while a replicated volume of a wanted task has its home here, and is not ready.
+    pub(super) async fn await_mounts(&self, task_id: &TaskId, homed: &BTreeSet<String>) {
+        let deadline = tokio::time::Instant::now() + MOUNT_AWAITED;
+        for name in homed {
+            while self.is_being_mounted(task_id, name).await && tokio::time::Instant::now() < deadline {
+                tokio::time::sleep(MOUNT_PERIOD).await;
+            }
+        }
+    }
+
+    async fn is_being_mounted(&self, task_id: &TaskId, name: &str) -> bool {
+        let order = self.newest(|set| {
+            let order = set.volumes.get(name)?;
+            let is_replicated_here = order.replication.copy.is_some() && matches!(order.duty, Duty::Keep { .. });
+            (is_replicated_here && set.tasks.get(task_id)?.is_wanted()).then(|| order.clone())
+        });
+        order.is_some() && may_use(name, order.as_ref(), self.executor.volume_marker(name).await.as_ref()).is_err()
     }
 
     fn newest<T>(&self, read: impl FnOnce(&AssignmentSet) -> Option<T>) -> Option<T> {

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::fetch::{Fetcher, ROUNDS_AT_ONCE};
-use super::orders::{FreshOrders, Orders};
+use super::orders::{FreshOrders, Orders, granted_marker};
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
 
@@ -111,6 +111,7 @@ impl Arrivals {
             name: name.to_owned(),
             marker: marker.clone(),
             from: from.clone(),
+            onto_device: None,
             images: images.clone(),
             report: Box::new(move |state| send_progress(Event::Progressed(state))),
             cancel: cancel.clone(),
@@ -162,10 +163,15 @@ impl Arrivals {
 
     /// Removes the staging folders that no fetch uses. Call [`Self::follow`] with fresh orders first.
     pub(super) async fn remove_unused(&self) -> Result<(), VolumeError> {
-        let used: BTreeSet<String> = self.running.iter().map(Marker::key).collect();
+        let orders = FreshOrders(self.member.assignments());
+        let mut used: BTreeSet<String> = self.running.iter().map(Marker::key).collect();
         let store = self.store.clone();
         let remove = move || {
             let staged = store.staged()?;
+            // A conversion stages its folder beside the keeper, so the orders are read after the folders.
+            used.extend(
+                orders.all().iter().flat_map(Orders::values).filter_map(granted_marker).map(|marker| marker.key()),
+            );
             staged.iter().filter(|key| !used.contains(*key)).try_for_each(|key| store.discard_staged(key))
         };
         skep_os::blocking(remove).await

@@ -1,6 +1,7 @@
 //! The target of a move: copies a volume from its home into a staging folder, in the steps that `agent::volumes::fetch`
 //! decides. The keeper installs it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use skep_cluster::message::CopyRequest;
 use skep_engine::volume::VolumeStore;
 use skep_mirror::{Progress, Receiver};
 use skep_model::NodeId;
+use skep_model::volume::replication::labels::SIZE_LABEL;
 use skep_model::volume::{ArrivalState, ImagePull, Marker};
 use skep_os::clock::since_boot;
 use tokio::sync::{Semaphore, watch};
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::link::{self, copy_failed, kind_of, lost_thread, store_failed};
 use super::orders::FreshOrders;
 use super::pipe::Pipe;
+use super::serve;
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
 
@@ -37,7 +40,10 @@ pub(super) struct Fetcher {
     pub(super) turns: Arc<Semaphore>,
     pub(super) name: String,
     pub(super) marker: Marker,
+    /// In a conversion it is this node.
     pub(super) from: NodeId,
+    /// The folder that a conversion fills, in place of a staging folder.
+    pub(super) onto_device: Option<PathBuf>,
     pub(super) images: Vec<ImagePull>,
     pub(super) report: Box<dyn Fn(ArrivalState) + Send + Sync>,
     pub(super) cancel: CancellationToken,
@@ -139,7 +145,12 @@ impl Fetcher {
             }
         };
         let (copied, ()) = tokio::join!(skep_os::in_background("fetch-volume", copy), report_progress);
-        let (receiver, summary) = copied.ok_or_else(lost_thread)?.map_err(copy_failed)?;
+        let (receiver, summary) = copied.ok_or_else(lost_thread)?.map_err(|error| match error {
+            skep_mirror::Error::NoRoom { .. } | skep_mirror::Error::NoInodes { .. } if self.onto_device.is_some() => {
+                Failure::Final(format!("{error}; raise the label {SIZE_LABEL}"))
+            }
+            _ => copy_failed(error),
+        })?;
         *link = Some(receiver);
         match (round, fetch.state()) {
             (Round::Last, _) => tracing::info!(volume = self.name, ?summary, "copied the last round of a volume"),
@@ -151,7 +162,16 @@ impl Fetcher {
 
     async fn connect(&self) -> Result<Receiver<Pipe>, Failure> {
         let request = CopyRequest { name: self.name.clone(), marker: self.marker.clone() };
-        let (description, stream) = link::open(&self.member, &self.from, &request, &self.cancel).await?;
+        let (description, stream) = if self.from == self.member.node_id() {
+            serve::open_here(&self.member, &self.executor.engine, request, &self.cancel)
+                .await
+                .map_err(Failure::Final)?
+        } else {
+            link::open(&self.member, &self.from, &request, &self.cancel).await?
+        };
+        if let Some(files) = self.onto_device.clone() {
+            return skep_os::blocking(move || Receiver::new(&files, stream)).await.map_err(copy_failed);
+        }
         let (store, name, marker) = (self.store.clone(), self.name.clone(), self.marker.clone());
         skep_os::blocking(move || {
             let staged =

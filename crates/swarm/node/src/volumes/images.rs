@@ -1,4 +1,4 @@
-//! Pulls the images of the services whose standbys this host keeps, so that a promotion needs no registry.
+//! Pulls the images of the services whose standbys or second copies are here, so that a takeover needs no registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ impl Images {
             Duty::Standby { images, .. } => images.as_slice(),
             Duty::Keep { .. } | Duty::Fetch { .. } | Duty::Release { .. } => &[],
         });
-        let wanted: BTreeMap<&String, &ImagePull> = ordered.map(|pull| (&pull.image, pull)).collect();
+        let of_copies = orders.values().flat_map(|order| &order.replication.copy).flat_map(|copy| &copy.images);
+        let wanted: BTreeMap<&String, &ImagePull> = ordered.chain(of_copies).map(|pull| (&pull.image, pull)).collect();
         self.pulls.retain(|image, (pull, _)| wanted.get(image).is_some_and(|wanted| **wanted == *pull));
         for (image, pull) in wanted {
             self.pulls.entry(image.clone()).or_insert_with(|| {

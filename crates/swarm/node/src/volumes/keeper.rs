@@ -12,17 +12,17 @@ use skep_engine::volume::{VolumeError, VolumeStore};
 use skep_model::error::sentence;
 use skep_model::volume::HostVolumes;
 use skep_os::{blocking, in_background};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::arrivals::Arrivals;
 use super::images::Images;
 use super::jobs::SurveyRequest;
 use super::orders::{FreshOrders, Orders};
-use super::report;
 use super::sizes::{Measured, Sizes};
 use super::standbys::Standbys;
 use super::steps::Steps;
+use super::{replication, report};
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
 
@@ -42,6 +42,7 @@ pub(super) struct Keeper {
     arrivals: Arrivals,
     standbys: Standbys,
     images: Images,
+    block_copies: watch::Receiver<replication::Report>,
     /// Requests that wait for the next survey that succeeds.
     survey_requests: Vec<SurveyRequest>,
     sizes: Sizes,
@@ -56,12 +57,18 @@ async fn sleep_until(at: Option<Instant>) {
 }
 
 impl Keeper {
-    pub(super) fn new(member: Arc<Member>, store: VolumeStore, executor: Arc<EngineExecutor>) -> Self {
+    pub(super) fn new(
+        member: Arc<Member>,
+        store: VolumeStore,
+        executor: Arc<EngineExecutor>,
+        block_copies: watch::Receiver<replication::Report>,
+    ) -> Self {
         Self {
             engine: executor.engine.clone(),
             arrivals: Arrivals::new(member.clone(), store.clone(), executor.clone()),
             standbys: Standbys::new(member.clone(), store.clone()),
             images: Images::new(executor),
+            block_copies,
             survey_requests: Vec::new(),
             member,
             store,
@@ -77,6 +84,7 @@ impl Keeper {
     pub(super) async fn run(mut self, mut survey_requests: mpsc::Receiver<SurveyRequest>) {
         let mut orders = FreshOrders(self.member.assignments());
         let mut changes = self.store.changes();
+        let _ = self.block_copies.wait_for(replication::Report::is_complete).await;
         let mut must_look = true;
         loop {
             while must_look {
@@ -109,6 +117,7 @@ impl Keeper {
                 () = orders.differ_from(self.orders.as_ref()) => true,
                 Ok(()) = changes.changed() => true,
                 () = sleep_until(self.look_again_at) => true,
+                Ok(()) = self.block_copies.changed() => false,
             };
         }
     }
@@ -160,6 +169,7 @@ impl Keeper {
         let mut new = HostVolumes { arriving: self.arrivals.states(), problems: self.steps.problems(), ..disk.clone() };
         self.sizes.fill_in(&mut new);
         self.standbys.fill_in(&mut new);
+        self.block_copies.borrow().fill_in(&mut new);
         report::limit(&mut new, self.orders.as_ref().unwrap_or(&Orders::new()));
         self.member.volume_report().send_if_modified(|sent| {
             // `search::relay` and `jobs::relay` write these tables.

@@ -4,6 +4,7 @@
 //! assignments --orders--> keeper --steps--> engine's volumes --survey--> report --> session
 //!                           +--> fetch ==== pipe, port 7946 ====> serve, on the volume's home
 //!                           +--> standbys --> update ==== pipes and a line ====> serve and freeze (ADR 0031)
+//!             --orders--> replication --steps--> DRBD; the keeper reports its block copies (ADR 0054)
 //! ```
 //!
 //! Read first: `keeper`. `agent_loop/volume_gate.rs` keeps containers off the wrong copy.
@@ -19,6 +20,7 @@ mod link;
 mod orders;
 mod pipe;
 mod replicas;
+mod replication;
 mod report;
 mod search;
 mod serve;
@@ -28,18 +30,26 @@ mod steps;
 mod update;
 mod writers;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use skep_cluster::transport::proto::volumes_server::VolumesServer;
+use skep_drbd::Replicas;
 use skep_engine::Engine;
 use skep_model::error::sentence;
 use skep_model::volume::{Duty, departure};
+use skep_os::locked;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::keeper::Keeper;
 use self::serve::Source;
 use crate::agent_loop::EngineExecutor;
+use crate::config::NodeConfig;
 use crate::member::Member;
 use crate::sharing::Sharing;
+
+/// A departure waits this long for the block copies to be taken down.
+const TAKE_DOWN_AWAITED: Duration = Duration::from_secs(15);
 
 /// Names the data whose home this host is, by its last orders.
 pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
@@ -56,11 +66,20 @@ pub(crate) struct Volumes {
     engine: Engine,
     executor: Arc<EngineExecutor>,
     sharing: Arc<Sharing>,
+    replicas: Replicas,
+    /// This task goes on after a departure, while a plain container uses a block copy.
+    taking_down: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 
 impl Volumes {
-    pub(crate) fn new(engine: Engine, executor: Arc<EngineExecutor>, sharing: Arc<Sharing>) -> Self {
-        Self { engine, executor, sharing }
+    pub(crate) fn new(
+        config: &NodeConfig,
+        engine: Engine,
+        executor: Arc<EngineExecutor>,
+        sharing: Arc<Sharing>,
+    ) -> Self {
+        let replicas = Replicas::new(&config.data_root, &config.exec_root);
+        Self { engine, executor, sharing, replicas, taking_down: Mutex::default() }
     }
 
     /// Returns the service with which the targets of moves and the hosts of standbys read this host's volumes.
@@ -70,7 +89,9 @@ impl Volumes {
 
     /// Follows the member's orders and reports to its leader, until it stops.
     pub(crate) fn keep(&self, member: &Arc<Member>) {
-        let keeper = Keeper::new(member.clone(), self.engine.volumes().clone(), self.executor.clone());
+        *locked(&self.taking_down) = None;
+        let block_copies = replication::keep(member, self.executor.clone(), self.replicas.clone());
+        let keeper = Keeper::new(member.clone(), self.engine.volumes().clone(), self.executor.clone(), block_copies);
         let (surveys, survey_requests) = tokio::sync::mpsc::channel(1);
         member.spawn(Box::pin(keeper.run(survey_requests)));
         member.spawn(search::relay(member.clone(), self.engine.volumes().clone(), surveys.clone()));
@@ -83,6 +104,16 @@ impl Volumes {
         let discard = move || store.staged()?.iter().try_for_each(|key| store.discard_staged(key));
         if let Err(error) = skep_os::blocking(discard).await {
             tracing::warn!(error = sentence(&error), "cannot remove an unfinished copy of a volume");
+        }
+    }
+
+    /// Takes down the block copies of a host that has left its swarm. Their files stay.
+    pub(crate) async fn take_copies_down(&self) {
+        let mut task =
+            AbortOnDropHandle::new(tokio::spawn(replication::take_down(self.engine.clone(), self.replicas.clone())));
+        if tokio::time::timeout(TAKE_DOWN_AWAITED, &mut task).await.is_err() {
+            tracing::warn!("a replicated volume is still in use, and is taken down when its containers have stopped");
+            *locked(&self.taking_down) = Some(task);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::volume::VolumeOrder;
+use skep_model::volume::{Marker, VolumeOrder};
 use tokio::sync::watch;
 
 use crate::agent_loop::Assignments;
@@ -15,6 +15,11 @@ pub(super) struct FreshOrders(pub(super) watch::Receiver<Option<Assignments>>);
 
 fn fresh(assignments: &Option<Assignments>) -> Option<&Orders> {
     assignments.as_ref().filter(|assignments| assignments.fresh).map(|assignments| &assignments.set.volumes)
+}
+
+/// Returns the marker of the copy that a move or a conversion makes of this host's data.
+pub(super) fn granted_marker(order: &VolumeOrder) -> Option<Marker> {
+    order.grant().map(|grant| order.marker(grant.epoch))
 }
 
 impl FreshOrders {

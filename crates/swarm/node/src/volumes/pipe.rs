@@ -8,6 +8,7 @@ use futures_util::stream::BoxStream;
 use skep_cluster::transport::proto::Envelope;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -35,6 +36,14 @@ impl Pipe {
         cancel: CancellationToken,
     ) -> Self {
         Self { incoming, unread: Bytes::new(), outgoing, cancel, runtime: Handle::current() }
+    }
+
+    /// Returns both ends of a stream within this daemon. Each token ends one of them.
+    pub(super) fn pair(near: CancellationToken, far: CancellationToken) -> (Self, Self) {
+        let [(to_far, from_near), (to_near, from_far)] = [(); 2].map(|()| mpsc::channel(IN_FLIGHT));
+        let end =
+            |incoming, outgoing, cancel| Self::new(ReceiverStream::new(incoming).map(Ok).boxed(), outgoing, cancel);
+        (end(from_far, to_far, near), end(from_near, to_near, far))
     }
 }
 
@@ -78,15 +87,10 @@ impl Write for Pipe {
 
 #[cfg(test)]
 mod tests {
-    use tokio_stream::wrappers::ReceiverStream;
-
     use super::*;
 
     fn pair(cancel: &CancellationToken) -> (Pipe, Pipe) {
-        let [(to_far, from_near), (to_near, from_far)] = [(); 2].map(|()| mpsc::channel(IN_FLIGHT));
-        let end =
-            |incoming, outgoing| Pipe::new(ReceiverStream::new(incoming).map(Ok).boxed(), outgoing, cancel.clone());
-        (end(from_far, to_far), end(from_near, to_near))
+        Pipe::pair(cancel.clone(), cancel.clone())
     }
 
     #[tokio::test]

@@ -46,6 +46,7 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
     keep_first(&mut report.set_aside, |_, copy| (!orders.contains_key(&copy.name), std::cmp::Reverse(copy.since)));
     keep_first(&mut report.arriving, |name, _| name.to_owned());
     keep_first(&mut report.problems, |name, _| name.to_owned());
+    keep_first(&mut report.block_copies, |_, copy| (copy.device.is_none(), copy.note.set_aside_at.is_some()));
     keep_first(&mut report.standbys, |name, _| !orders.contains_key(name));
     report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
     let (mut for_servers, mut for_files) = (MAX_LIST_BYTES, MAX_LIST_BYTES);
@@ -53,6 +54,7 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
     report.compose_folders.retain(|folder| take_room(&mut for_servers, folder));
     report.replaced.retain(|name, files| take_room(&mut for_files, &(name, files)));
     report.problems.values_mut().for_each(shorten);
+    report.block_copies.values_mut().filter_map(|copy| copy.problem.as_mut()).for_each(shorten);
     report.standbys.values_mut().filter_map(|copy| copy.problem.as_mut()).for_each(shorten);
     report.volumes.values_mut().for_each(|volume| shorten(&mut volume.stack));
     for arrival in report.arriving.values_mut() {

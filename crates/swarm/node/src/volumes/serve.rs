@@ -30,6 +30,7 @@ use super::line::{self, Incoming};
 use super::orders::FreshOrders;
 use super::pipe::{self, IN_FLIGHT, Pipe};
 use super::writers;
+use crate::member::Member;
 use crate::sharing::Sharing;
 
 /// Time to wait for the caller's request, and for an order that the target has got before this host.
@@ -205,6 +206,23 @@ impl Call {
             _ = self.engine.volumes().until_unreadable(&self.request.name) => {}
         }
     }
+}
+
+/// Opens the byte stream for a conversion, whose grant names this node. The error is for the user.
+pub(super) async fn open_here(
+    member: &Member,
+    engine: &Engine,
+    request: CopyRequest,
+    cancel: &CancellationToken,
+) -> Result<(VolumeDescription, Pipe), String> {
+    let orders = FreshOrders(member.assignments());
+    let call = Call { engine: engine.clone(), orders, caller: member.node_id(), request: Arc::new(request) };
+    call.check_data().await?;
+    let volume = engine.volumes().inspect(&call.request.name).map_err(|error| error.to_string())?;
+    let ends_source = cancel.child_token();
+    let (of_target, of_source) = Pipe::pair(cancel.clone(), ends_source.clone());
+    member.spawn(call.serve(volume.mountpoint, of_source, Turns::default(), ends_source));
+    Ok((VolumeDescription { created_at: volume.created_at, labels: volume.labels }, of_target))
 }
 
 #[skep_boxed::boxed]

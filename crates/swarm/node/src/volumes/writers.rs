@@ -10,6 +10,7 @@ use skep_model::{ServiceId, TaskId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::orders::FreshOrders;
 use crate::agent_loop::Assignments;
 
 /// Time that any other writer gets to end, in case it is about to.
@@ -59,9 +60,10 @@ impl Writer {
         }
     }
 
-    fn refusal(&self, name: &str, waited: Duration) -> String {
+    fn refusal(&self, name: &str, waited: Duration, is_conversion: bool) -> String {
         let (shown, seconds) = (&self.shown, waited.as_secs());
         match self.kind {
+            _ if is_conversion => format!("{shown} still writes to the volume {name}; stop it for the conversion"),
             Kind::Movable | Kind::Stopping => format!(
                 "{shown} still writes to the volume {name} after {seconds} s, although it should stop; kill it, and \
                  move the volume again"
@@ -83,6 +85,7 @@ pub(super) async fn await_end(
     stop_within: Option<Duration>,
 ) -> Result<(), String> {
     let began = Instant::now();
+    let is_conversion = FreshOrders(assignments.clone()).of(name).is_some_and(|order| order.replication.copy.is_some());
     let mut changes = engine.volumes().changes();
     loop {
         let ids = engine.volumes().writers(name);
@@ -92,7 +95,7 @@ pub(super) async fn await_end(
             writers.filter_map(|writer| Some((writer.deadline(stop_within)?, writer))).min_by_key(|(due, _)| *due)
         };
         let Some((due, writer)) = first_due else { return Ok(()) };
-        let Some(rest) = due.checked_sub(began.elapsed()) else { return Err(writer.refusal(name, due)) };
+        let Some(rest) = due.checked_sub(began.elapsed()) else { return Err(writer.refusal(name, due, is_conversion)) };
         let _ = tokio::time::timeout(rest, changes.changed()).await;
     }
 }

@@ -222,6 +222,11 @@ impl VolumeStore {
         self.keys(ARRIVING)
     }
 
+    /// Returns the folder of a staged copy, for [`Self::keep_aside`].
+    pub fn staged_folder(&self, marker: &Marker) -> Result<PathBuf> {
+        self.keyed(ARRIVING, &marker.key())
+    }
+
     /// Deletes a staged copy, as [`Self::discard`] does.
     pub fn discard_staged(&self, key: &str) -> Result<()> {
         self.delete(&self.keyed(ARRIVING, key)?)

@@ -1,0 +1,72 @@
+//! The ext4 file system on a copy's device.
+//!
+//! Each change hangs while the device is frozen, and is therefore made by another program. A daemon with a thread that
+//! hangs could not end, and so no new one could thaw the device.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use skep_model::volume::replication::labels::MAX_BYTES;
+
+use crate::error::Result;
+use crate::programs::{MKFS, MOUNT, Queue, RESIZE2FS, UMOUNT};
+
+const DRBD_MAJOR: u32 = 147;
+const BLOCK_BYTES: u64 = 4096;
+/// The list is fixed, because the other host may be as old as Linux 5.10.
+const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,\
+                        large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
+/// A new device is zero already. To zero a range, here or later, would punch a hole into the file below it.
+const WITHOUT_ZEROING: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
+
+pub struct FileSystem<'a> {
+    pub(crate) minor: u32,
+    pub(crate) queue: &'a Queue,
+}
+
+impl FileSystem<'_> {
+    fn device(&self) -> String {
+        format!("/dev/drbd{}", self.minor)
+    }
+
+    pub fn format(&self, bytes: u64) -> Result<()> {
+        let (blocks, most_blocks) = (bytes / BLOCK_BYTES, MAX_BYTES / BLOCK_BYTES);
+        let growth = if blocks < most_blocks { format!(",resize={most_blocks}") } else { String::new() };
+        let layout = format!("-b {BLOCK_BYTES} -I 256 -i 8192 -m 0 -O {FEATURES} -E {WITHOUT_ZEROING}{growth}");
+        self.queue.run(MKFS, &format!("-q -F {layout} {} {blocks}", self.device()), &[]).map(drop)
+    }
+
+    pub fn mount(&self, at: &Path) -> Result<()> {
+        self.queue.run(
+            MOUNT,
+            &format!("-t ext4 -o noatime,noinit_itable,errors=remount-ro {}", self.device()),
+            &[at],
+        )?;
+        // Otherwise ext4 zeroes the short gaps in a preallocated file. The volume also works without this setting.
+        let _ = std::fs::write(format!("/sys/fs/ext4/drbd{}/extent_max_zeroout_kb", self.minor), "0");
+        Ok(())
+    }
+
+    pub fn unmount(&self, at: &Path) -> Result<()> {
+        self.queue.run(UMOUNT, "", &[at]).map(drop)
+    }
+
+    /// Has it fill its device, while it is mounted.
+    pub fn grow(&self) -> Result<()> {
+        self.queue.run(RESIZE2FS, &self.device(), &[]).map(drop)
+    }
+
+    /// The kernel answers this from memory, also for a frozen device.
+    pub fn is_mounted(&self, at: &Path) -> bool {
+        at.metadata().is_ok_and(|found| found.dev() == rustix::fs::makedev(DRBD_MAJOR, self.minor))
+    }
+
+    /// Returns `None` unless it is mounted. This too is answered from memory.
+    pub fn used_bytes(&self, at: &Path) -> Option<u64> {
+        if !self.is_mounted(at) {
+            return None;
+        }
+        let space = rustix::fs::statvfs(at).ok()?;
+        self.is_mounted(at).then(|| space.f_blocks.saturating_sub(space.f_bavail) * space.f_frsize)
+    }
+}
