@@ -117,6 +117,19 @@ interface VolumeRow {
   Job: JobRow | null;
   Standby: StandbyRow | null;
   Failover: { Summary: string } | null;
+  Replication: ReplicationRow | null;
+}
+
+interface ReplicationRow extends Record<"State" | "Summary" | "Filling", string> {
+  Failing: boolean;
+  Bytes: number | null;
+  UsedBytes: number | null;
+  Copies: BlockCopyRow[];
+  Takeover: { Summary: string } | null;
+}
+
+interface BlockCopyRow extends Record<"Node" | "NodeID" | "Key" | "Role" | "State", string> {
+  Percent: number | null;
 }
 
 interface StandbyRow extends Record<"State" | "Summary" | "Node" | "NodeID" | "Moment", string> {

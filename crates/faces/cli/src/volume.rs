@@ -100,7 +100,7 @@ pub enum VolumeCommand {
     Promote {
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
-        /// Hostname or id of the node that has the copy [default: the standby's]
+        /// Hostname or id of the node that has the copy [default: that of a replicated copy, or the standby's]
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
         node: Option<String>,
         /// Take the set-aside copy with this key [default: the node's standby, its volume, or else its newest copy]

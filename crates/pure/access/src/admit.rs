@@ -13,8 +13,8 @@ use crate::kinds::stacks::previews::records as previews;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, foreign_images, git, join_tokens, networks, nodes,
-    objects, protections, proxy, quotas, registries, rehearsals, resources, restores, rollbacks, services, sessions,
-    settings, stacks, standbys, swarm, templates, undo, volumes, workload_owner,
+    objects, pairs, protections, proxy, quotas, registries, rehearsals, resources, restores, rollbacks, services,
+    sessions, settings, stacks, standbys, swarm, templates, undo, volumes, workload_owner,
 };
 use crate::request::Request;
 
@@ -104,6 +104,9 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
         Intent::RemoveNode { reference, force } => nodes::remove(request, reference, *force),
         Intent::MoveVolume { name, node } => volumes::move_to(request, name, node),
+        Intent::PromoteVolume { name, node, copy: None } if let Some(id) = pairs::meant_node(view, name, node) => {
+            volumes::promote(request, name, id.as_str(), None)
+        }
         Intent::PromoteVolume { name, node, copy: None } if standbys::is_meant(view, name, node) => {
             standbys::promote(request, name)
         }

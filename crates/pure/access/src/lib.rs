@@ -16,6 +16,7 @@ mod admitted;
 mod aliases;
 mod allowance;
 mod audit;
+pub mod block_copies;
 mod caller;
 mod denied;
 mod facts;

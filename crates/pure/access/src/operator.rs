@@ -23,7 +23,7 @@ use crate::routes::Need;
 use crate::selection::Selection;
 use crate::volume_use::{may_follow_policy, policy_labels, sets_of, stack_at_home, stack_on};
 
-const POLICY_NEEDS_ADMIN: &str = "only an admin may change this service's labels for backups and standbys";
+const POLICY_NEEDS_ADMIN: &str = "only an admin may change this service's labels for backups and copies";
 
 /// The error says why the request is refused.
 pub(crate) type Verdict = Result<(), String>;
@@ -160,7 +160,7 @@ impl<'a> Operator<'a> {
         Ok(Vec::from_iter(services))
     }
 
-    /// Checks a change of the labels for backups and standbys. They apply to every volume that the service writes to,
+    /// Checks a change of the labels for backups and copies. They apply to every volume that the service writes to,
     /// also to one that an admin has lent it from another stack: a retention would remove that stack's snapshots.
     fn may_change_policy(&self, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Verdict {
         if policy_labels(spec) == present.map(policy_labels).unwrap_or_default() {

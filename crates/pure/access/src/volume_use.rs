@@ -9,6 +9,7 @@ use skep_model::resource::Stored;
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::task::{Mount, MountKind, Task};
 use skep_model::volume::mounts::{self, HomedMount};
+use skep_model::volume::replication;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
@@ -58,14 +59,14 @@ pub(crate) fn stack_on<'a>(view: &'a View, node: &NodeId, name: &str) -> Option<
     Some(&view.get::<HostVolumes>(node.as_str())?.spec.volumes.get(name)?.stack)
 }
 
-/// Returns the labels for backups and standbys on a service and on its mounts, each with the mount's source or `""`.
+/// Returns the labels for backups and copies on a service and on its mounts, each with the mount's source or `""`.
 pub(crate) fn policy_labels(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> {
     let mounts = spec.task.mounts();
     let of_mounts = mounts.filter_map(|mount| Some((mount.source.as_str(), &mount.volume.as_ref()?.labels)));
     let mut found = BTreeSet::new();
     for (source, labels) in of_mounts.chain([("", &spec.labels)]) {
         for (key, value) in labels {
-            if LABELS.contains(&key.as_str()) {
+            if LABELS.contains(&key.as_str()) || replication::labels::LABELS.contains(&key.as_str()) {
                 found.insert((source, key.as_str(), value.as_str()));
             }
         }
@@ -73,7 +74,7 @@ pub(crate) fn policy_labels(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> 
     found
 }
 
-/// Whether the service's labels for backups and standbys apply to the mount's volume, with some number of replicas.
+/// Whether the service's labels for backups and copies apply to the mount's volume, with some number of replicas.
 pub(crate) fn may_follow_policy(mount: &Mount) -> bool {
     let is_node_scoped = mount.volume.as_ref().is_some_and(|volume| mounts::is_node_scoped(&volume.labels));
     asks_for_plain_volume(mount) && !mount.source.is_empty() && !mount.read_only && !is_node_scoped

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
 use skep_model::backup::policy;
+use skep_model::volume::replication;
 
 use crate::{ConvertError, GoTime};
 
@@ -54,7 +55,7 @@ impl CreateRequest {
             return ConvertError::unserved("a cluster (CSI) volume");
         }
         // The leader reads these labels only in a service's spec.
-        match policy::LABELS.into_iter().find(|key| self.labels.contains_key(*key)) {
+        match policy::LABELS.into_iter().chain(replication::labels::LABELS).find(|key| self.labels.contains_key(*key)) {
             Some(key) => ConvertError::invalid(format!(
                 "label {key} has no effect on a volume that is created this way: put it on the service that writes to \
                  the volume, or under `volumes:` in its stack file"
@@ -92,6 +93,7 @@ mod tests {
     fn a_label_for_backups_is_refused_where_it_would_be_ignored() {
         let with = |key: &str| CreateRequest { labels: [(key.into(), "1m".into())].into(), ..CreateRequest::default() };
         assert!(matches!(with("skep.volume.standby").check(), Err(ConvertError::Invalid(_))));
+        assert!(matches!(with("skep.volume.copies").check(), Err(ConvertError::Invalid(_))));
         assert_eq!(with("skep.volume.scope").check(), Ok(()));
     }
 }

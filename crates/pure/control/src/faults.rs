@@ -30,6 +30,7 @@ pub(crate) enum Part {
         names: Arc<BTreeSet<String>>,
         users: BTreeSet<ServiceId>,
     },
+    Replication,
     Backups,
     Service(ServiceId),
     Stack(String),
@@ -46,9 +47,14 @@ pub(crate) struct Isolation {
 }
 
 impl Isolation {
-    /// For decisions that nobody may wait for any more. A single one can take minutes.
+    /// For the decisions of a rehearsal, which nobody may wait for any more. A single one can take minutes. No host
+    /// makes block copies there, so none are ordered.
     pub(crate) fn until(is_abandoned: impl Fn() -> bool + 'static) -> Rc<Self> {
-        Rc::new(Self { is_abandoned: Some(Box::new(is_abandoned)), ..Self::default() })
+        Rc::new(Self {
+            skipped: [Part::Replication].into(),
+            is_abandoned: Some(Box::new(is_abandoned)),
+            ..Self::default()
+        })
     }
 
     pub(crate) fn is_abandoned(&self) -> bool {
@@ -108,7 +114,7 @@ impl Isolation {
     pub(crate) fn timer_subject(&self) -> Subject {
         match &*self.current.borrow() {
             None | Some(Part::Step(_)) => Subject::Everything,
-            Some(Part::Volumes | Part::SomeVolumes { .. } | Part::Backups) => Subject::Volumes,
+            Some(Part::Volumes | Part::SomeVolumes { .. } | Part::Replication | Part::Backups) => Subject::Volumes,
             Some(Part::Service(id)) => Subject::Service(id.clone()),
             Some(Part::Stack(name)) => Subject::Stack(name.clone()),
         }
@@ -120,6 +126,7 @@ impl Isolation {
             Some(Part::Step(name)) => (*name).to_owned(),
             Some(Part::Volumes) => "the volumes".to_owned(),
             Some(Part::SomeVolumes { names, .. }) => format!("volume {}", names.first().map_or("", String::as_str)),
+            Some(Part::Replication) => "the replicated volumes".to_owned(),
             Some(Part::Backups) => "the backups".to_owned(),
             Some(Part::Service(id)) => format!("service {}", view.service(id).map_or(id.as_str(), |it| &it.spec.name)),
             Some(Part::Stack(name)) => format!("stack {name}"),

@@ -7,7 +7,7 @@ use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::alerts::{ALL_ALERTS, Problems, SentAlerts, Silence};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
-use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ServiceRow, Tone, each};
+use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ReplicationRow, ServiceRow, Tone, each};
 use skep_model::settings::{ALERTS_DELAY, ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::timeline::RETENTION;
 use skep_model::usage::Usage;
@@ -78,6 +78,9 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         }
         if let Some(standby) = volume.standby.as_ref().filter(|standby| standby.failing) {
             add("standby-failing", name, format!("Volume {name} lacks a fresh standby. {}", standby.summary));
+        }
+        for (kind, text) in volume.replication.iter().flat_map(|row| replication_problems(name, row)) {
+            add(kind, name, text);
         }
         if let Some(failover) = &volume.failover {
             add("volume-failover", name, format!("Volume {name} has failed over. {}", failover.summary));
@@ -220,6 +223,21 @@ pub fn failing_loops(loops: &BTreeMap<&str, LoopStatus>, settings: &Settings, no
         Some((format!("loop-failing/{name}"), text))
     });
     problems.collect()
+}
+
+/// Returns kinds and texts.
+fn replication_problems(name: &str, row: &ReplicationRow) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    if row.failing || row.state == crate::volumes::replication::CATCHING_UP {
+        found.push(("volume-copies", format!("Volume {name} is at risk. {}", row.summary)));
+    }
+    if !row.filling.is_empty() {
+        found.push(("volume-filling", format!("Volume {name} is nearly full. {}", row.filling)));
+    }
+    if let Some(takeover) = &row.takeover {
+        found.push(("volume-failover", format!("Volume {name} has failed over. {}", takeover.summary)));
+    }
+    found
 }
 
 /// Returns kinds and texts. Backups that keep failing are overdue as well in time, which is the graver news.

@@ -101,7 +101,8 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let visited = crate::verdict::of(view, service, counts, deploy.is_some_and(|deploy| !deploy.steps.is_empty()), now);
     let is_short = !spec.mode.is_job() && counts.missing > 0;
-    let lacks_data = (failing || is_short) && {
+    let is_frozen = visited.is_some_and(|(state, _)| state == crate::verdict::FROZEN);
+    let lacks_data = (failing || is_short || is_frozen) && {
         let waiting = slots_without_data(view, service);
         !waiting.is_empty() && !is_failing(view, service, &counts, &waiting, now)
     };
@@ -210,10 +211,13 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
             .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
-/// Whether a volume of the task is being moved. The task then waits as planned.
+/// Whether a volume of the task is being moved or converted. The task then waits as planned.
 fn awaits_move(view: &View, service: &Service, task: &Task) -> bool {
     let homed = mounts::of_task(service, task);
-    homed.iter().filter_map(|mount| view.get::<Volume>(&mount.name)).any(|volume| volume.status.moving.is_some())
+    homed
+        .iter()
+        .filter_map(|mount| view.get::<Volume>(&mount.name))
+        .any(|volume| volume.status.moving.is_some() || volume.status.is_pausing())
 }
 
 /// Whether the task is left alone on a node that is down.

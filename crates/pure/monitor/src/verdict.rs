@@ -13,6 +13,7 @@ use skep_model::verdict::FaultSeverity;
 use skep_store::View;
 
 pub(crate) const NO_CERTIFICATE: &str = "no certificate";
+pub(crate) const FROZEN: &str = "frozen";
 /// Time after which a site without a running task is down.
 const SITE_GAP: Duration = Duration::from_secs(15);
 /// Time after which any other task that is starting counts as failing. A deploy has its own deadline.
@@ -41,6 +42,7 @@ pub(crate) fn of(
         && !may_be_waking();
     let is_stuck = !is_deploying && waited >= start_allowance(&service.spec, LONGEST_START);
     match severity {
+        _ if crate::volumes::has_frozen_task(view, service) => Some((FROZEN, Tone::Bad)),
         Some(FaultSeverity::Down) => Some(("down", Tone::Bad)),
         _ if is_unserved => Some(("down", Tone::Bad)),
         _ if is_stuck => Some(("failing", Tone::Bad)),

@@ -3,6 +3,7 @@
 //! No sentence here counts time, so that a row changes only with the state, or when a backup or standby gets too old.
 
 mod moves;
+pub(crate) mod replication;
 mod standbys;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use skep_model::overview::{BackupRow, CopyRow, DrainPreview, DrainedVolume, Stan
 use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
+use skep_model::volume::replication::{BlockCopy, CopyContent};
 use skep_model::volume::{Home, Origin, Volume, mounts};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
@@ -89,6 +91,14 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
     let backup = backups::row(view, TargetSlot::First, volume.name, now);
     let standby = standbys::row(view, volume, now);
     let (state, summary) = state(view, volume, &copies, &ways_out(volume.name, standby.as_ref(), backup.as_ref()));
+    let replication = replication::row(view, volume, now);
+    let (state, summary) = match (volume.status.replication.pair.as_ref().zip(replication.as_ref()), state) {
+        (None, _) | (_, State::Forgotten) => (state, summary),
+        (Some((_, row)), State::Unreachable | State::Lost) => (state, row.summary.clone()),
+        (Some((pair, row)), _) if replication::is_stalled(view, pair) => (State::Unreachable, row.summary.clone()),
+        (_, State::Missing) => (State::Preparing, "Its home has its copy, which is not mounted now.".to_owned()),
+        (_, _) => (state, summary),
+    };
     let is_retried = volume.status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some());
     let stack = at_home.map(|local| &local.stack).or_else(|| volume.spec.labels.get(STACK_LABEL));
     VolumeRow {
@@ -110,7 +120,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         backup,
         second_backup: backups::row(view, TargetSlot::Second, volume.name, now),
         job: None,
-        replication: None,
+        replication,
         standby,
         failover: volume.status.failover.as_ref().map(|failover| standbys::failover(view, failover)),
     }
@@ -221,13 +231,25 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
     for node in view.nodes() {
         let Some(report) = report(view, &node.id) else { continue };
         let here = || CopyRow { node: hostname(view, &node.id), node_id: node.id.to_string(), ..CopyRow::default() };
-        for (name, local) in report.volumes.iter().filter(|(_, local)| !local.is_homeless) {
+        for (name, local) in report.volumes.iter().filter(|(_, local)| !local.is_homeless && !local.is_replicated) {
             let Some(volume) = view.get::<Volume>(name) else { continue };
             let is_data = matches!(&volume.status.home, Home::Node { node: home, epoch, origin }
                 if *home == node.id && (origin.is_some() || report.has(name, &volume.spec.marker(*epoch))));
             if !is_data {
                 let state = if local.is_empty { EMPTY_VOLUME } else { "volume" }.to_owned();
                 found.entry(name).or_default().push(CopyRow { state, bytes: local.bytes, ..here() });
+            }
+        }
+        for (key, BlockCopy { note, .. }) in &report.block_copies {
+            let Some(volume) = view.get::<Volume>(&note.name) else { continue };
+            let is_of_pair =
+                volume.status.replication.pair.iter().flat_map(|pair| pair.sides()).any(|side| side.key == *key);
+            if !is_of_pair && note.set_aside_at.is_none() && note.content == CopyContent::Data {
+                found.entry(&note.name).or_default().push(CopyRow {
+                    state: "block copy".to_owned(),
+                    bytes: Some(note.bytes),
+                    ..here()
+                });
             }
         }
         for (key, copy) in &report.set_aside {
@@ -260,6 +282,34 @@ pub(crate) fn waiting_tasks<'a>(view: &'a View, service: &'a Service) -> impl It
     let is_due = |task: &&Task| task.is_wanted() && task.status.state != TaskState::Complete;
     let due = view.tasks_of_service(&service.id).map(|task| &**task).filter(is_due);
     due.filter_map(move |task| Some((task, obstacle(view, task)?)))
+}
+
+/// Whether a task runs on a replicated volume whose writes wait.
+pub(crate) fn has_frozen_task(view: &View, service: &Service) -> bool {
+    if !mounts::may_have_homes(&service.spec, &service.spec.task) {
+        return false;
+    }
+    let running = view.tasks_of_service(&service.id).filter(|task| view.is_up(task));
+    let mut pairs = running
+        .flat_map(|task| mounts::of_task(service, task))
+        .filter_map(|mount| view.get::<Volume>(&mount.name)?.status.replication.pair.as_ref());
+    pairs.any(|pair| replication::is_stalled(view, pair))
+}
+
+/// Returns a sentence for each volume of the stack whose two copies are not as asked.
+pub(crate) fn unready_copies(view: &View, stack: &str, now: Timestamp) -> Vec<String> {
+    let replicated =
+        view.all::<Volume>().filter_map(|volume| Some((volume.name, replication::row(view, &volume, now)?)));
+    let mut unready = Vec::from_iter(replicated.filter(|(_, row)| row.failing || row.valid_copies < 2));
+    if !unready.is_empty() {
+        let users = users(view);
+        let is_of_stack = |user: &User| view.services_of(stack).any(|service| service.id == user.service_id);
+        unready.retain(|(name, _)| users.get(*name).is_some_and(|users| users.iter().any(is_of_stack)));
+    }
+    unready
+        .iter()
+        .map(|(name, row)| format!("The copies of the volume {name} are not ready. {}", row.summary))
+        .collect()
 }
 
 /// Lists each waiting task under those of its volumes that are not ready. If all are, they are the obstacle together.
@@ -297,10 +347,24 @@ pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
         DrainedVolume { name: drained.name, bytes: drained.bytes, to, outcome }
     }));
     let mut notes = Vec::new();
-    if volumes.is_empty() {
+    let pair_of = |name: &str| view.get::<Volume>(name)?.status.replication.pair.as_ref();
+    for Stored { name, .. } in view.all::<Volume>() {
+        if pair_of(name).is_some_and(|pair| pair.second_node() == Some(&node.id)) {
+            notes.push(format!(
+                "{host} has the second copy of {name}. Without it, one is valid until another has caught up."
+            ));
+        }
+    }
+    if volumes.is_empty() && notes.is_empty() {
         notes.push(format!("No volume has its home on {host}, so a drain moves no data."));
     }
-    if volumes.iter().any(|volume| !volume.to.is_empty()) {
+    let moved = || volumes.iter().filter(|volume| !volume.to.is_empty());
+    if moved().any(|volume| pair_of(&volume.name).is_some()) {
+        notes.push(
+            "The tasks of a replicated volume stop, and start on its second copy once that is in sync.".to_owned(),
+        );
+    }
+    if moved().any(|volume| pair_of(&volume.name).is_none()) {
         notes.push(
             "A task runs while its volumes are copied, and pauses for the last round. That round reads each changed \
              file whole, so one large file that keeps changing makes the pause long."

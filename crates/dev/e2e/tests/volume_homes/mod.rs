@@ -5,5 +5,6 @@ mod moves;
 mod search;
 mod standbys;
 mod swarm;
+mod two_copies;
 mod undo;
 mod writers;

@@ -312,7 +312,8 @@ fn volumes(swarm: &Overview) -> Vec<Row> {
 pub(super) fn problem(volume: &VolumeRow) -> Option<&String> {
     let of_backup = volume.backup.as_ref().filter(|backup| backup.failing).map(|backup| &backup.summary);
     let of_standby = volume.standby.as_ref().filter(|standby| standby.failing).map(|standby| &standby.summary);
-    volume.failing.then_some(&volume.summary).or(of_backup).or(of_standby)
+    let of_copies = volume.replication.as_ref().map(|row| if row.failing { &row.summary } else { &row.filling });
+    volume.failing.then_some(&volume.summary).or(of_copies.filter(|text| !text.is_empty())).or(of_backup).or(of_standby)
 }
 
 pub(super) fn snapshot(snapshot: &SnapshotRow) -> Row {

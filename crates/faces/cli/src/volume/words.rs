@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::Serialize;
 use skep_api::container::human_duration;
 use skep_model::overview::{
-    BackupRow, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, SnapshotRow, StandbyRow, TargetRow,
-    VolumeRow,
+    BackupRow, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, ReplicationRow, SnapshotRow, StandbyRow,
+    TargetRow, VolumeRow,
 };
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
@@ -30,7 +30,7 @@ pub(crate) struct Listed<'a> {
     pub(crate) size: String,
     bytes: Option<u64>,
     pub(crate) used_by: String,
-    /// Nodes that have another copy.
+    /// The state of the second copy, and the nodes that have any other.
     pub(crate) copies: String,
     /// Age of the newest copy that is set aside.
     set_aside: String,
@@ -45,6 +45,8 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
     fn from(volume: &'a VolumeRow) -> Self {
         let mut nodes = Vec::from_iter(volume.copies.iter().map(|copy| copy.node.as_str()));
         nodes.dedup();
+        let second = volume.replication.as_ref().map(replication_cell);
+        let nodes = Vec::from_iter(second.as_deref().into_iter().chain(nodes));
         Self {
             name: &volume.name,
             stack: &volume.stack,
@@ -60,6 +62,32 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             progress: describe_move(volume).or_else(|| volume.job.as_ref().map(describe_job)).unwrap_or_default(),
         }
     }
+}
+
+/// Returns a text such as `node3 (catching-up 40%)`.
+fn replication_cell(row: &ReplicationRow) -> String {
+    let mut state = row.state.clone();
+    state.extend(row.copies.iter().find_map(|copy| copy.percent).map(|percent| format!(" {percent}%")));
+    if row.failing {
+        state += ", failing";
+    }
+    match row.copies.iter().find(|copy| copy.role == "second") {
+        Some(second) => format!("{} ({state})", second.node),
+        None => format!("({state})"),
+    }
+}
+
+fn replication_facts(row: &ReplicationRow) -> Vec<Fact> {
+    let mut facts = vec![("Replication", format!("{}. {}", row.state, row.summary))];
+    for copy in &row.copies {
+        let progress = copy.percent.map(|percent| format!(" {percent}%")).unwrap_or_default();
+        facts.push(("Copy", format!("{}: {}, {}{progress}", copy.node, copy.role, copy.state)));
+    }
+    let used = row.used_bytes.map(|used| format!(", {} used", format_bytes(used))).unwrap_or_default();
+    facts.extend(row.bytes.map(|bytes| ("Device", format_bytes(bytes) + &used)));
+    facts.push(("Nearly full", row.filling.clone()));
+    facts.extend(row.takeover.iter().map(|takeover| ("Takeover", takeover.summary.clone())));
+    facts
 }
 
 fn set_aside_cell(copies: &[CopyRow]) -> String {
@@ -170,6 +198,7 @@ pub(crate) fn details(volume: &VolumeRow) -> Vec<String> {
         ("Last moved", when(&volume.moved_at)),
         ("Failed move", failure.collect()),
     ];
+    facts.extend(volume.replication.iter().flat_map(replication_facts));
     facts.extend(volume.job.iter().map(|job| ("Under way", describe_job(job))));
     facts.extend(volume.backup.iter().map(|backup| ("Schedule", describe_schedule(&backup.schedule))));
     facts.extend(volume.backup.iter().flat_map(|backup| backup_facts("Backups", backup)));
@@ -331,5 +360,14 @@ mod tests {
             assert!(lines.iter().any(|line| line == wanted), "{lines:#?}");
         }
         assert!(!lines.iter().any(|line| line.starts_with("Test restore")));
+    }
+
+    #[test]
+    fn the_list_and_the_details_show_the_progress_of_a_second_copy() {
+        let json = r#"{"Replication": {"State": "catching-up",
+            "Copies": [{"Node": "n2", "Role": "second", "State": "catching-up", "Percent": 40}]}}"#;
+        let volume: VolumeRow = serde_json::from_str(json).unwrap();
+        assert_eq!(Listed::from(&volume).copies, "n2 (catching-up 40%)");
+        assert!(details(&volume).join("\n").contains("n2: second, catching-up 40%"));
     }
 }

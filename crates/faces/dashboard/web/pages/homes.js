@@ -15,6 +15,7 @@ import {
   missing,
   nodeLink,
   progressBar,
+  tonedBadge,
   trail,
 } from "../parts/basics.js";
 import { action } from "../parts/dialog.js";
@@ -40,6 +41,25 @@ const standbyAge = ({ Node, Moment, State, Failing }) => [
   (Failing || !Moment) && badge(State, Failing ? "failed" : State),
 ];
 
+/** @param {BlockCopyRow} copy */
+const copyProgress = ({ Percent }) => Percent !== null && progressBar(Percent, 100, `${Percent}%`);
+/** @param {ReplicationRow} replication */
+function replicationState({ State, Failing }) {
+  const tone = State === "in-sync" ? "good" : "busy";
+  return tonedBadge(State, Failing ? "bad" : tone);
+}
+/** @param {VolumeRow} volume */
+function otherNodes({ Replication, Copies }) {
+  const second = Replication?.Copies.filter((copy) => copy.Role === "second") ?? [];
+  return [...new Set([...second, ...Copies].map((copy) => copy.Node))].join(", ");
+}
+/** @param {VolumeRow} volume */
+const otherCopies = (volume) => [
+  volume.Replication && [replicationState(volume.Replication), " "],
+  otherNodes(volume),
+  volume.Replication?.Copies.map(copyProgress),
+];
+
 /** @type {Column<VolumeRow>[]} */
 const COLUMNS = [
   ["Name", (volume) => volume.Name, ({ Name }) => link(url`#/volumes/${Name}`, Name)],
@@ -47,7 +67,7 @@ const COLUMNS = [
   ["State", (volume) => volume.State, (volume) => [state(volume), workUnderWay(volume)]],
   sizeColumn("Size", size),
   ["Used by", (volume) => volume.Users.map((user) => user.Name).join(", "), users],
-  ["Other copies", (volume) => [...new Set(volume.Copies.map((copy) => copy.Node))].join(", ")],
+  ["Other copies", otherNodes, otherCopies],
   ["Last backup", (volume) => volume.Backup?.LastGood?.Moment ?? "", ({ Backup }) => Backup && lastBackup(Backup)],
   ["Standby", (volume) => volume.Standby?.Node ?? "", ({ Standby }) => Standby && standbyAge(Standby)],
 ];
@@ -99,6 +119,29 @@ const standbySection = (name, standby) => html`
     })
   }`;
 
+/** @type {(name: string, replication: ReplicationRow) => Content} */
+const replicationSection = (name, replication) => {
+  const { State, Summary, Failing, Filling, Takeover, Bytes, UsedBytes, Copies } = replication;
+  /** @type {Column<BlockCopyRow>[]} */
+  const columns = [
+    ["Node", (copy) => copy.Node, (copy) => nodeLink(copy.NodeID) || copy.Node],
+    ["Role", (copy) => copy.Role],
+    ["State", (copy) => copy.State, (copy) => [copy.State, copyProgress(copy)]],
+  ];
+  /** @param {BlockCopyRow} copy */
+  const promote = ({ Node, NodeID }) => [
+    previewedAction("Promote", `the copy on ${Node}`, url`/skep/volumes/${name}/promote`, { Node: NodeID }),
+  ];
+  const mayPromote = isAdmin() && State === "waiting";
+  return html`
+    <div class="row"><h2>Replication</h2>${replicationState(replication)}</div>
+    <p class=${Failing ? "note bad" : ""}>${Summary}</p>
+    ${failure(Filling)}
+    ${Takeover && html`<p class="note">${Takeover.Summary}</p>`}
+    ${Bytes !== null && facts({ Size: bytes(Bytes), Used: UsedBytes !== null && bytes(UsedBytes) })}
+    ${Copies.length > 0 && table("copies", { data: Copies }, columns, mayPromote ? promote : undefined)}`;
+};
+
 /** @param {VolumeRow} volume */
 function backupSection({ Name, Stack, Backup }) {
   const hint = backupTarget()
@@ -148,6 +191,7 @@ export function Home({ name }) {
     ${Waiting.length > 0 && html`<p class="note">Waiting: ${Waiting.join(", ")}: ${volume.Obstacle}</p>`}
     ${failure(Failure ? `A move failed at ${date(Failure.At)}: ${Failure.Reason}.${retry}` : "")}
     ${Failover && html`<p class="note">${Failover.Summary}</p>`}
+    ${volume.Replication && replicationSection(name, volume.Replication)}
     ${Standby && standbySection(name, Standby)}
     ${backupSection(volume)}
     <h2>Other copies</h2>

@@ -11,11 +11,15 @@ use super::Page;
 /// Returns `None` for a value that is not known.
 type Reading<Row> = fn(&Row) -> Option<u64>;
 
-const READINGS: [(&str, Reading<VolumeRow>); 6] = [
+const READINGS: [(&str, Reading<VolumeRow>); 10] = [
     ("skep_volume_size_bytes", |volume| volume.bytes),
     ("skep_volume_waiting_tasks", |volume| Some(volume.waiting.len() as u64)),
     ("skep_volume_moving", |volume| Some(volume.moving.is_some().into())),
     ("skep_volume_failed_moves", |volume| Some(volume.failure.as_ref().map_or(0, |failure| failure.attempts).into())),
+    ("skep_replication_valid_copies", |volume| Some(volume.replication.as_ref()?.valid_copies.into())),
+    ("skep_replication_failing", |volume| Some(volume.replication.as_ref()?.failing.into())),
+    ("skep_replication_size_bytes", |volume| volume.replication.as_ref()?.bytes),
+    ("skep_replication_used_bytes", |volume| volume.replication.as_ref()?.used_bytes),
     ("skep_standby_timestamp_seconds", |volume| Some(seconds(&volume.standby.as_ref()?.moment))),
     ("skep_standby_failing", |volume| Some(volume.standby.as_ref()?.failing.into())),
 ];

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_model::backup::{BackupRun, SWARM_STATE, Stage, Work};
 use skep_model::resource::{Resource, Stored};
+use skep_model::volume::replication::labels::COPIES_LABEL;
 use skep_model::volume::{MoveCause, Volume};
 use skep_store::View;
 
@@ -45,6 +46,10 @@ pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
     }
     let obstacle = obstacle.or((!swapping.is_empty()).then(|| SWAPPING.to_owned()));
     if changes.is_empty() {
+        let is_converting =
+            view.get::<Volume>(name).is_some_and(|volume| volume.status.replication.conversion.is_some());
+        let obstacle =
+            obstacle.or(is_converting.then(|| format!("its conversion is due to {COPIES_LABEL}; change that label")));
         let reason = obstacle.unwrap_or_else(|| "no requested move, backup or restore of it is under way".to_owned());
         return Err(cannot("cancel work on", name, &reason));
     }

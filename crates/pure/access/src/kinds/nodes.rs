@@ -35,7 +35,7 @@ fn check_demotion(request: &Request<'_>, node: &Node) -> Result<()> {
     if !request.facts.dispensable_managers.contains(&manager.raft_id) {
         return Err(Denied::precondition("can't remove member from the raft: this would result in a loss of quorum"));
     }
-    Ok(())
+    super::pairs::objection_to_demotion(request.view, node).map_or(Ok(()), |reason| Err(Denied::precondition(reason)))
 }
 
 pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Result<Admitted> {
@@ -52,6 +52,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Res
     let is_up = node.status.state == NodeState::Ready;
     let mut objections = Vec::from_iter(is_up.then(|| format!("node {id} is not down and can't be removed")));
     objections.extend(objection_of_data(request.view, node));
+    objections.extend(super::pairs::objection_to_removal(request.view, node));
     if !force && !objections.is_empty() {
         return Err(Denied::precondition(objections.join("; ")));
     }

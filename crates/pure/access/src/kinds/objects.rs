@@ -42,6 +42,7 @@ pub(crate) fn write(
         return Err(OVERTAKEN);
     }
     request.authorize(|operator| judge(operator, write))?;
+    super::two_copies::check_claims(view, &write.changes)?;
 
     let mut admitted = request.admit(Vec::new());
     for (number, spec) in (0..).zip(&write.services) {

@@ -150,6 +150,7 @@ pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String>
     });
     let mut warnings = labels::warnings(Object::Container, &spec.task.container.labels);
     warnings.extend(diverging);
+    warnings.extend(super::two_copies::pitfalls(view, spec));
     warnings.extend(pods::pitfalls(view, spec));
     warnings.extend(automation::pitfalls(view, spec, request.facts.now));
     warnings.extend(backup_target::warn_if_missing(view, spec));
@@ -223,6 +224,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
     SiteCheck::read(&spec.labels)?;
     super::domains::check(view, spec)?;
+    super::two_copies::check(view, spec)?;
     skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.
     validate::constraints(spec).map_err(|invalid| Denied::Rpc {

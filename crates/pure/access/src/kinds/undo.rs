@@ -1,6 +1,7 @@
 //! Brings a volume's data back that was set aside, or deletes it before its time.
 
 use skep_model::resource::Stored;
+use skep_model::volume::replication::BlockCopy;
 use skep_model::volume::{Home, HostVolumes, Marker, Origin, SetAsideCopy, SpentCopy, Volume};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
@@ -34,6 +35,13 @@ impl Kept<'_> {
         is_staged && !volume.status.spent.iter().any(|spent| self.is(spent))
     }
 
+    /// Whether it was a second copy, or the form before a conversion. Another copy has all its data, and perhaps more.
+    fn is_superseded(&self, volume: &Stored<'_, Volume>) -> bool {
+        let replication = &volume.status.replication;
+        let mut replaced = replication.pair.iter().flat_map(|pair| &pair.replaced);
+        replication.superseded.contains(&self.key) || replaced.any(|side| side.key == self.key)
+    }
+
     /// Whether the last move left it behind. A move replaces nothing, so this copy is only older than the data.
     fn is_source_of_move(&self, volume: &Stored<'_, Volume>) -> bool {
         let Some((marker, moved_at)) = self.copy.marker.as_ref().zip(volume.status.moved_at) else { return false };
@@ -50,6 +58,17 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     let mut copies = kept_copies(view, &volume, key, now);
     copies.retain(|kept| key.is_some() || !kept.is_abandoned(&volume));
     copies.sort_by_key(|kept| kept.copy.since);
+    if key.is_none() {
+        let superseded = Vec::from_iter(copies.extract_if(.., |kept| kept.is_superseded(&volume)));
+        if let (None, Some(older)) = (copies.last(), superseded.last()) {
+            return Err(refuse(format!(
+                "{} is a second copy or was left by a conversion, so it may lack writes. `--copy {}` takes it all the \
+                 same",
+                older.described(request),
+                older.key
+            )));
+        }
+    }
     let kept = copies.pop().ok_or_else(|| refuse(none_kept(name, key)))?;
     let (host, taken) = (hostname(view, kept.node), kept.described(request));
     let report = report_of(view, kept.node)
@@ -110,6 +129,9 @@ pub(crate) fn purge(request: &Request<'_>, name: &str, key: Option<&str>) -> Res
 /// While data is being replaced, a copy that is set aside may be the one that is about to be used.
 fn check_is_at_rest(view: &View, volume: &Stored<'_, Volume>) -> std::result::Result<(), String> {
     let name = volume.name;
+    if volume.status.replication.is_finishing_conversion() {
+        return Err(format!("it is being converted; `skep volume inspect {name}` shows when that is done"));
+    }
     if volume.status.moving.is_some() {
         return Err(format!("it is being moved; wait, or run `skep volume cancel {name}`"));
     }
@@ -128,7 +150,21 @@ fn kept_copies<'a>(view: &'a View, volume: &Stored<'_, Volume>, key: Option<&str
         let Some(report) = view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec) else { continue };
         let set_aside = report.set_aside_of(volume.name);
         copies.extend(set_aside.map(|(key, copy)| Kept { node, key: key.clone(), copy: copy.clone() }));
-        if let Some(marker) = report.marker(volume.name).filter(|marker| is_given_up(volume, node, marker)) {
+        let replication = &volume.status.replication;
+        let counts = |key: &String| {
+            replication.conversion.is_some()
+                || replication.pair.iter().flat_map(|pair| pair.sides()).any(|side| side.key == *key)
+        };
+        if let Some((key, BlockCopy { note, .. })) = super::pairs::live_copy(report, volume.name, None) {
+            // The marker of a replicated volume is not the key of its copy.
+            if note.id == volume.spec.id && note.epoch <= replication.epoch && !counts(key) {
+                copies.push(Kept {
+                    node,
+                    key: key.clone(),
+                    copy: SetAsideCopy { since: now, ..SetAsideCopy::default() },
+                });
+            }
+        } else if let Some(marker) = report.marker(volume.name).filter(|marker| is_given_up(volume, node, marker)) {
             let copy = SetAsideCopy { marker: Some(marker.clone()), since: now, ..SetAsideCopy::default() };
             copies.push(Kept { node, key: marker.key(), copy });
         }

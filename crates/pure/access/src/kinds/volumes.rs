@@ -11,7 +11,9 @@ use skep_model::volume::{Home, HostVolumes, LocalVolume, Origin, SetAsideCopy, V
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Format, LookupError, ObjectKey, View};
 
+use super::pairs;
 use crate::admitted::Admitted;
+use crate::block_copies::unfit_for_copies;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
 use crate::volume_use::mounts_volume;
@@ -52,6 +54,11 @@ fn check_move(view: &View, volume: &Stored<'_, Volume>, target: &Node) -> std::r
         return Err(format!("its home, {home}, does not have its data; `skep volume inspect {name}` says more"));
     }
     report_of(view, &target.id)?;
+    if volume.status.replication.pair.as_ref().is_some_and(|pair| pair.second_node() != Some(&target.id))
+        && let Some(reason) = unfit_for_copies(view, &target.id)
+    {
+        return Err(reason);
+    }
     match target.spec.availability {
         Availability::Active => Ok(()),
         Availability::Pause | Availability::Drain => {
@@ -80,10 +87,17 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
     if let Home::Node { node: home, origin: Some(ordered @ Origin::SetAside(key)), .. } = &volume.status.home
         && *home == node.id
         && *ordered == origin
+        && volume.status.replication.pair.is_none()
     {
         return Err(refuse(format!("the copy {key} is becoming the volume's data already")));
     }
+    let mut sides = volume.status.replication.pair.iter().flat_map(|pair| pair.sides());
     let given_up = match &volume.status.home {
+        _ if let Some(other) = sides.find(|side| side.node != node.id) => format!(
+            "Every write that this copy lacks is given up, also if it was synced. A whole copy on {} is set aside, not \
+             deleted.",
+            hostname(view, &other.node)
+        ),
         Home::Node { node: home, .. } if *home != node.id && !is_up(view, home) => format!(
             "Everything that was written on {0} and is not in this copy is given up. If {0} returns, its data is set \
              aside there, not deleted.",
@@ -102,13 +116,13 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
 
 /// A promotion gives data up, so it is refused while the home can serve.
 pub(super) fn check_lacks_data(view: &View, volume: &Stored<'_, Volume>) -> std::result::Result<(), String> {
-    match volume.status.home.node().filter(|_| is_at_home(view, volume)) {
-        Some(home) => Err(format!(
+    match volume.status.home.node() {
+        Some(home) if is_at_home(view, volume) && !pairs::is_home_stalled(view, volume) => Err(format!(
             "its home, {}, is up and has the data. Use `skep volume move` to take it to another node, or give it up \
              first with `skep volume forget`",
             hostname(view, home)
         )),
-        None => Ok(()),
+        Some(_) | None => pairs::check_is_stuck(view, volume),
     }
 }
 
@@ -128,9 +142,16 @@ fn choose_copy(
     key: Option<&str>,
     now: Timestamp,
 ) -> std::result::Result<(Origin, String), String> {
+    if let Some((key, copy)) = pairs::live_copy(report, name, key) {
+        return match pairs::flaw(copy) {
+            Some(flaw) => Err(format!("the copy on {host} {flaw}; bring the other back, or restore a backup")),
+            None => Ok((Origin::SetAside(key.clone()), format!("the block copy on {host}"))),
+        };
+    }
     let matching = report.set_aside_of(name).filter(|(own, _)| key.is_none_or(|key| key == *own));
     let newest = matching.max_by_key(|(_, copy)| copy.since);
-    let volume = report.volumes.get(name).filter(|volume| key.is_none() && !volume.is_homeless);
+    let volume =
+        report.volumes.get(name).filter(|volume| key.is_none() && !volume.is_homeless && !volume.is_replicated);
     match (volume, newest) {
         (Some(volume), _) if !volume.is_empty => Ok((
             origin_of(volume),

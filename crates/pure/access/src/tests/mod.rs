@@ -17,6 +17,7 @@ mod stack_rights;
 mod stacks;
 mod standbys;
 mod transfers;
+mod two_copies;
 mod versions;
 mod volumes;
 

@@ -134,11 +134,32 @@ impl ServiceContext<'_> {
             Home::Forgotten => format!("The volume {name} was forgotten, and starts empty."),
             Home::EveryHost => format!("The volume {name} has no home: each node keeps its own copy."),
         };
+        let second = volume.status.replication.pair.as_ref().and_then(|pair| pair.second_node());
+        line.extend(second.map(|node| format!(" Its second copy is on {}.", self.host(node))));
         let given_up = volume.status.failure.as_ref().filter(|failure| failure.retry_at.is_none());
         line.extend(
             given_up.map(|failure| format!(" Its last move failed: {}.", failure.reason.trim_end_matches('.'))),
         );
         line
+    }
+
+    /// The volumes whose second copy could not take over now.
+    pub(super) fn unready_copies(&self) -> Vec<Finding> {
+        let risks = self.volumes().into_iter().filter_map(|Stored { name, status, .. }| {
+            let replication = &status.replication;
+            replication.wish?;
+            let pair = replication.pair.as_ref();
+            let lost = pair.and_then(|pair| pair.second_node()).filter(|node| self.view.is_node_lost(node));
+            let reason = match (&replication.problem, lost) {
+                (Some(problem), _) => problem.trim_end_matches('.').to_owned(),
+                (None, Some(node)) => format!("its second copy is on {}, which is down", self.host(node)),
+                (None, None) if pair.is_some_and(|pair| pair.phase.has_both()) => return None,
+                (None, None) => "its second copy is not in sync yet".to_owned(),
+            };
+            let says = format!("The volume {name} may not outlive its home: {reason}.");
+            Some(finding(Topic::Data, says, format!("`skep volume inspect {name}` shows both copies.")))
+        });
+        risks.collect()
     }
 
     /// The volumes of which tasks on different nodes write different copies.

@@ -92,6 +92,7 @@ impl ServiceContext<'_> {
             risks.push(finding(Topic::Data, says, advice));
         }
         risks.extend(self.anonymous_volumes(&live));
+        risks.extend(self.unready_copies());
         risks
     }
 

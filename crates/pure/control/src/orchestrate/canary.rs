@@ -107,7 +107,7 @@ impl ServiceReconciler<'_> {
             match Attempt::of(task) {
                 Attempt::Ended => return Some(format!("its task {name} ended{cause}")),
                 Attempt::Restarted(failures) => return Some(format!("in its task {name}, {:.300}", failures.last)),
-                Attempt::Starting | Attempt::Stopped if self.plan.has_come(due(service, task)) => {
+                Attempt::Starting | Attempt::Stopped if self.plan.has_come(due(self.plan.view(), service, task)) => {
                     return Some(format!("its task {name} did not run in time{cause}"));
                 }
                 Attempt::Starting | Attempt::Stopped | Attempt::Ready => {}

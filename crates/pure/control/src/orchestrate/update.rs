@@ -20,7 +20,7 @@ use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
 use crate::census::{has_ended_early, has_ended_well, may_keep, patience, takes_new_tasks};
 use crate::stacks::{is_deployed, is_rolling_out, may_try_again};
-use crate::volumes::{holds_update, stays_for_its_move};
+use crate::volumes::{excused_until, holds_update, stays_for_its_move};
 
 /// Progress of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,7 +287,7 @@ fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Prog
     {
         return Progress::Done(first_restart(view, service, slot).unwrap_or(Timestamp(i64::MAX)).min(ended.status.at));
     }
-    match current.map(|t| due(service, t)) {
+    match current.map(|t| due(view, service, t)) {
         None => Progress::Dirty,
         Some(due) if due <= now => Progress::Done(due),
         Some(due) => Progress::Underway(due),
@@ -308,9 +308,10 @@ fn attempts<'a>(service: &'a Service, slot: &'a Slot) -> impl Iterator<Item = &'
 }
 
 /// When a task that does not run yet is given up. An update must not wait forever for a node or an image.
-pub(super) fn due(service: &Service, task: &Task) -> Timestamp {
+pub(super) fn due(view: &View, service: &Service, task: &Task) -> Timestamp {
     let old_task_stops = if task.replaces.is_some() { extra_grace(task) } else { Duration::ZERO };
-    task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops).plus(patience(&service.spec))
+    let start = task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops);
+    start.max(excused_until(view, task)).plus(patience(&service.spec))
 }
 
 /// The slot's first task that ended by itself within the monitored time, or did not run in time, with the message.
@@ -330,7 +331,7 @@ fn failure<'a>(
             (has_ended_early(task, monitor) && !is_excused(task)) || task.early_failures(monitor).is_some();
         if has_failed && !may_try_again(view, service, task) {
             Some((task, format!("failure or early termination of task {}", task.id)))
-        } else if is_awaited(task) && !task.is_ready() && due(service, task) <= now {
+        } else if is_awaited(task) && !task.is_ready() && due(view, service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))
         } else {
             None

@@ -2,7 +2,7 @@
 
 use skep_model::NodeId;
 use skep_model::resource::{Owner, Resource};
-use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume};
+use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume, VolumeStatus};
 use skep_store::{Change, View};
 
 use crate::volumes::users;
@@ -10,6 +10,13 @@ use crate::volumes::users;
 /// Returns the next report of a move's target that copies in no time.
 pub(super) fn next_report(view: &View) -> Option<Change> {
     view.all::<Volume>().find_map(|volume| {
+        let replication = &volume.status.replication;
+        let is_move_of_pair = replication.pair.is_some() && volume.status.moving.is_some();
+        if is_move_of_pair || replication.conversion.is_some() || replication.awaits_second_copy() {
+            // From here on it counts as a folder, whose copying can be acted out.
+            let status = VolumeStatus { replication: Default::default(), ..volume.status.clone() };
+            return Some(view.put(volume.with_status(status)));
+        }
         let moving = volume.status.moving.as_ref()?;
         let stored = view.get::<HostVolumes>(moving.to.as_str())?;
         let mut report = stored.spec.clone();

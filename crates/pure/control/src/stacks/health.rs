@@ -23,6 +23,7 @@ use crate::census::{
     start_allowance,
 };
 use crate::plan::Plan;
+use crate::volumes::excused_until;
 
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
 /// answers, and count on being restarted.
@@ -47,6 +48,8 @@ pub(super) struct Health {
     has_silent_node: bool,
     /// Time that a canary adds to an update.
     trial: Duration,
+    /// The deadline does not run before this time, because a task waits for the copies of its volume.
+    excused_until: Timestamp,
 }
 
 /// The rules by which a deploy judges one service.
@@ -130,6 +133,8 @@ impl Health {
         self.started += u64::from(is_complete || live().any(|task| task.status.state >= TaskState::Starting));
         self.ready += u64::from(is_complete || running.is_some());
         self.completed += u64::from(is_complete);
+        let unready = live().filter(|task| !task.is_ready());
+        self.excused_until = unready.map(|task| excused_until(view, task)).fold(self.excused_until, Ord::max);
         if let Some(task) = running {
             // The report's time is by the host's clock, the change's by the leader's.
             self.all_run_since = self.all_run_since.max(task.meta.updated_at);
@@ -165,7 +170,8 @@ impl Health {
         let delay = spec.update.map_or(Duration::ZERO, |update| update.delay);
         let for_each_slot = patience(spec).saturating_add(grace).saturating_add(delay);
         let slots = u32::try_from(self.ready + 1).unwrap_or(u32::MAX);
-        (!self.meets(Condition::Healthy)).then(|| since.plus(self.trial).plus(for_each_slot.saturating_mul(slots)))
+        (!self.meets(Condition::Healthy))
+            .then(|| since.max(self.excused_until).plus(self.trial).plus(for_each_slot.saturating_mul(slots)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Deploys in the small swarm of [`crate::tests`]. Every decision is made by a leader that remembers nothing.
 
 mod automation;
+mod two_copies;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -32,6 +32,7 @@ mod record;
 mod removal;
 mod replicas;
 mod replication;
+mod rollouts;
 mod search;
 mod standby;
 mod successors;
@@ -58,12 +59,13 @@ pub(crate) use self::history::remember_data;
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
-pub use self::pairs::unfit_for_copies;
+pub use self::pairs::reason_to_wait;
 pub use self::place::obstacle;
 pub(crate) use self::place::{
     Place, has_home_elsewhere, has_home_on_its_node, holds_update, place, stays_for_its_move,
 };
 use self::record::Records;
+pub(crate) use self::rollouts::excused_until;
 
 pub(crate) use self::backups::{keep_loaders, protected_volumes};
 pub(crate) use self::search::{ASKING, assumed_answers, awaits_answers, silent_nodes};
@@ -98,7 +100,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
             homes::expire(plan, record);
         });
     }
-    replication::advance(plan, &uses, &mut records, ids);
+    plan.part(Part::Replication, |plan| replication::advance(plan, &uses, &mut records, ids));
     moves::advance(plan, &uses, &mut records);
     let mut histories = Vec::new();
     plan.part(Part::Backups, |plan| histories = backups::advance(plan, &uses, &mut records, ids));

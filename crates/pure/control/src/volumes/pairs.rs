@@ -1,23 +1,17 @@
 //! Reads the records of replicated volumes and the hosts' reports of them, and says why their tasks wait (ADR 0054).
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 
-use skep_model::NodeId;
+use skep_access::block_copies::{JOINS_TOLERATED, copy_of, is_frozen};
 use skep_model::resource::Stored;
 use skep_model::volume::Volume;
 use skep_model::volume::replication::labels::{Asked, MIN_COPIES_LABEL};
-use skep_model::volume::replication::{BlockCopy, DiskState, DrbdSupport, PORTS, Pair, PairPhase, PairSide};
+use skep_model::volume::replication::{BlockCopy, DiskState, PORTS, Pair, PairPhase, PairSide};
 
 use skep_store::View;
 
 use super::record::{Record, node_name, report, reports};
 use super::uses::Uses;
-
-/// With fewer managers, the loss of one leaves no quorum that could name the copy that goes on.
-const MANAGERS_NEEDED: usize = 3;
-/// Number of failed attempts to connect from which the user is told.
-const JOINS_TOLERATED: u32 = 2;
 
 /// The request of all mounts that write to the volume. The store has no service with an invalid label.
 pub(super) fn asked(uses: &Uses, name: &str) -> Asked {
@@ -25,47 +19,6 @@ pub(super) fn asked(uses: &Uses, name: &str) -> Asked {
     written
         .filter_map(|(service, mount)| Asked::of(&mount.labels, &service.spec.labels).ok())
         .fold(Asked::Nothing, Asked::or_more)
-}
-
-/// Returns the reason why a node cannot keep a copy of a replicated volume, with the way out.
-pub fn unfit_for_copies(view: &View, node: &NodeId) -> Option<String> {
-    if let Err(reason) = address(view, node) {
-        return Some(reason);
-    }
-    view.node(node)?.manager.as_ref()?;
-    let managers = view.nodes().filter(|node| node.manager.is_some()).count();
-    (managers < MANAGERS_NEEDED).then(|| {
-        format!(
-            "{} is a manager without which the swarm cannot decide which copy goes on; have three managers, with \
-             `docker node promote`",
-            node_name(view, node)
-        )
-    })
-}
-
-/// Returns the address at which the node's copies connect.
-pub(super) fn address(view: &View, node: &NodeId) -> Result<Ipv4Addr, String> {
-    let host = node_name(view, node);
-    match report(view, node).and_then(|report| report.drbd.as_ref()) {
-        Some(DrbdSupport::Ready { address }) if is_private(*address) => Ok(*address),
-        Some(DrbdSupport::Ready { address }) => Err(format!(
-            "{host} has the public address {address}, and DRBD does not encrypt; join it with `--advertise-addr` on a \
-             private network or a VPN, or keep a standby with the label skep.volume.standby"
-        )),
-        Some(DrbdSupport::Lacking(reason)) => Err(format!("{host} {reason:.1000}")),
-        None if view.node(node).is_none() => Err(format!("the node {node} was removed")),
-        None => Err(format!("{host} has not said that it can replicate volumes; upgrade skep on all hosts")),
-    }
-}
-
-/// VPNs also use 100.64.0.0/10, which the internet does not route.
-fn is_private(address: Ipv4Addr) -> bool {
-    address.is_private() || matches!(address.octets(), [100, 64..=127, _, _])
-}
-
-/// The last report of one side's copy, however old.
-pub(super) fn copy_of<'a>(view: &'a View, side: &PairSide) -> Option<&'a BlockCopy> {
-    report(view, &side.node)?.block_copies.get(&side.key)
 }
 
 /// The report of one side's copy, if its host has followed the order of this epoch.
@@ -145,7 +98,7 @@ pub(super) fn link_problem(view: &View, pair: &Pair) -> Option<String> {
 }
 
 /// The reason why no task can start on a volume because of its replication.
-pub(super) fn reason_to_wait(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
+pub fn reason_to_wait(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     if volume.status.replication.is_empty() || volume.status.home.node().is_none() {
         return None;
     }
@@ -184,6 +137,9 @@ fn reason_of_pair(view: &View, volume: &Record, pair: &Pair) -> Option<String> {
     }
     if is_home_lost || pair.phase.is_undecided() {
         return Some(doubt(view, name, pair));
+    }
+    if is_frozen(view, pair) {
+        return Some(format!("the volume {name} is frozen on {home}, because the link to its second copy has broken"));
     }
     let is_mounted = report(view, &pair.home.node)?.has(name, &volume.home()?.1);
     if is_mounted || pair.phase == PairPhase::HandingOver {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_access::block_copies::unfit_for_copies;
 use skep_model::NodeId;
 use skep_model::node::Availability;
 use skep_model::resource::Stored;
@@ -97,7 +98,7 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let is_replicated =
         volumes.iter().any(|volume| pairs::asked(&uses, volume.name).after(volume.status.replication.wish).is_some());
     let is_preferred = |node: &NodeId, report: &HostVolumes| {
-        if is_replicated { pairs::unfit_for_copies(view, node).is_none() } else { has_one(report) }
+        if is_replicated { unfit_for_copies(view, node).is_none() } else { has_one(report) }
     };
     Place::New {
         constraints: constraints.cloned().collect(),

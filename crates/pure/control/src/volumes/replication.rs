@@ -12,12 +12,13 @@ mod links;
 mod phases;
 mod seconds;
 
+use skep_access::block_copies::unfit_for_copies;
 use skep_model::volume::Home;
 use skep_model::volume::replication::labels::COPIES_LABEL;
 use skep_store::{Format, View};
 
 use super::folders::Folders;
-use super::pairs::{self, unfit_for_copies};
+use super::pairs;
 use super::record::{Record, Records, node_name};
 use super::uses::{Group, Uses, can_keep};
 use crate::ctx::IdSource;

@@ -73,7 +73,8 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
     };
     let (exit_code, notes) = match outcome {
         Outcome::Deployed if number == stack.spec.wanted => {
-            let (is_down, notes) = unserved(view, name);
+            let (is_down, mut notes) = unserved(view, name);
+            notes.extend(crate::volumes::unready_copies(view, name, now));
             if is_down {
                 state = health(
                     "down",
@@ -302,7 +303,7 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
         return None;
     }
     let deployed_at = stack.and_then(|stack| stack.status.ended.values().map(|ended| ended.at).max());
-    let (mut faults, mut warnings) = (Vec::new(), Vec::new());
+    let (mut faults, mut warnings) = (Vec::new(), crate::volumes::unready_copies(view, name, now));
     for service in view.services_of(name) {
         warnings.extend(Gap::of(view, service).map(|gap| format!("{}: {gap}", service.spec.name)));
         if !is_healthy(view, service) {

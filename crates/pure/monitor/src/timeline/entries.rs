@@ -185,16 +185,25 @@ fn of_verdict(name: &str, old: Option<&SiteVerdict>, new: &SiteVerdict, is_serve
 
 fn of_volume(view: &View, old: &Stored<'_, Volume>, new: &Stored<'_, Volume>) -> Option<(Tone, String)> {
     let (name, old, new) = (new.name, old.status, new.status);
+    let pairs = old.replication.pair.as_ref().zip(new.replication.pair.as_ref());
     if let Some((from, to)) = old.home.node().zip(new.home.node())
         && from != to
     {
-        let (tone, verb) =
-            if new.failover == old.failover { (Tone::Idle, "moved") } else { (Tone::Warning, "failed over") };
+        let is_planned = new.failover == old.failover && pairs.is_none_or(|(old, new)| old.takeover == new.takeover);
+        let (tone, verb) = if is_planned { (Tone::Idle, "moved") } else { (Tone::Warning, "failed over") };
         Some((tone, format!("Volume {name} {verb} from {} to {}", hostname(view, from), hostname(view, to))))
     } else if let Some(failure) = &new.failure
         && old.failure.as_ref().is_none_or(|old| old.at != failure.at)
     {
         Some((Tone::Warning, format!("Volume {name} could not be moved: {}", failure.reason)))
+    } else if let Some((old, new)) = pairs
+        && old.phase.has_both() != new.phase.has_both()
+    {
+        Some(if new.phase.has_both() {
+            (Tone::Good, format!("Volume {name} has two copies in sync"))
+        } else {
+            (Tone::Warning, format!("Volume {name} has one valid copy"))
+        })
     } else if let (None, Some(moving)) = (&old.moving, &new.moving) {
         Some((Tone::Busy, format!("Volume {name} is moving to {}", hostname(view, &moving.to))))
     } else {

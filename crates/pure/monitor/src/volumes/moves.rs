@@ -6,6 +6,7 @@ use skep_model::size::format_bytes;
 use skep_model::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
 use skep_store::View;
 
+use super::replication::copied_bytes;
 use crate::rows::{hostname, pause_in_words, report, time};
 
 pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
@@ -19,7 +20,9 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
         });
     };
     let arrival = report(view, &moving.to).and_then(|report| report.arrival(volume.name, moving.epoch));
+    let pair = volume.status.replication.pair.as_ref().filter(|pair| pair.second_node() == Some(&moving.to));
     let (round, done_bytes, total_bytes, pause) = match arrival {
+        _ if let Some(pair) = pair => (0, copied_bytes(view, pair).unwrap_or(0), pair.bytes, None),
         Some(&ArrivalState::Copying { round, done_bytes, total_bytes, expected_pause }) => {
             (round, done_bytes, total_bytes, expected_pause)
         }
@@ -31,6 +34,7 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
     let amount = format!("{} of {}", format_bytes(done_bytes), format_bytes(total_bytes));
     let (phase, mut progress) = match arrival {
         _ if moving.is_finishing() => ("finishing", "last round, with its tasks stopped".to_owned()),
+        _ if pair.is_some() => ("copying", format!("its second copy has {amount}")),
         Some(ArrivalState::CaughtUp { .. }) => ("caught-up", format!("{amount}, ready for the last round")),
         Some(ArrivalState::Copying { total_bytes: 0, .. }) => ("copying", format!("round {round}")),
         Some(ArrivalState::Copying { .. }) => ("copying", format!("round {round}, {amount}")),

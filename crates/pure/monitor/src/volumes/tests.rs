@@ -1,4 +1,5 @@
 mod backups;
+mod two_copies;
 
 use std::time::Duration;
 

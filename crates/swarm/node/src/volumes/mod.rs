@@ -59,7 +59,16 @@ pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
         Duty::Keep { labels, .. } => Some((name.as_str(), labels)),
         Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
     });
-    departure::objection("This node", homes, [].into(), report.as_deref())
+    departure::objection("This node", homes, [].into(), report.as_deref()).or_else(|| {
+        let (name, _) = set
+            .volumes
+            .iter()
+            .find(|(_, order)| order.replication.copy.as_ref().is_some_and(|copy| copy.phase.is_undecided()))?;
+        Some(format!(
+            "This node has a copy of the volume {name}, which may be needed to go on. See `skep volume inspect` on a \
+             manager, or use `--force`"
+        ))
+    })
 }
 
 pub(crate) struct Volumes {

@@ -27,7 +27,14 @@ impl Scaled {
                 let own = Vec::from_iter(running.iter().filter(|task| task.node_id.as_ref() == Some(node)));
                 let cores = own.iter().map(|task| (task.id.clone(), load / own.len() as f64)).collect();
                 let requests = RequestLoad { in_flight: *load, was_used: *load > 0.0, canary: None };
-                (node.clone(), LoadReport::Reading(Reading { cores, requests: [(self.id.clone(), requests)].into() }))
+                (
+                    node.clone(),
+                    LoadReport::Reading(Reading {
+                        cores,
+                        memory_bytes: Default::default(),
+                        requests: [(self.id.clone(), requests)].into(),
+                    }),
+                )
             }));
             self.world.hear(&mut self.loads, reports);
         }

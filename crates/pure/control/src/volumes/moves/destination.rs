@@ -1,5 +1,6 @@
 //! Decides whether a group of volumes has to move, and to which node.
 
+use skep_access::block_copies::unfit_for_copies;
 use skep_model::NodeId;
 use skep_model::node::Availability;
 use skep_model::volume::MoveCause;
@@ -7,7 +8,6 @@ use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
-use crate::volumes::pairs::unfit_for_copies;
 use crate::volumes::record::{Record, is_ready, node_name, report, too_old};
 use crate::volumes::uses::{Group, can_keep, reason_to_stay_apart};
 

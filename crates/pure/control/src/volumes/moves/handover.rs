@@ -1,12 +1,13 @@
 //! The move of a replicated volume. Its target gets the second copy, and the two then change roles, so the last round
 //! copies nothing.
 
+use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
 use skep_model::volume::Move;
 use skep_model::volume::replication::{Pair, PairPhase};
 use skep_store::View;
 
-use crate::volumes::pairs::{answer_of, copy_of, host_problem, link_problem};
+use crate::volumes::pairs::{answer_of, host_problem, link_problem};
 use crate::volumes::record::Record;
 
 pub(super) fn has_caught_up(pair: &Pair, moving: &Move) -> bool {

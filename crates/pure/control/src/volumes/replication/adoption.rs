@@ -1,12 +1,13 @@
 //! Makes a pair of a block copy that the record does not have: one that a user or a conversion has chosen as the data,
 //! or one that is newer than the swarm's restored state.
 
+use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
 use skep_model::volume::replication::{BlockCopy, Pair, PairPhase, PairSide};
 use skep_model::volume::{Home, Origin};
 use skep_store::View;
 
-use crate::volumes::pairs::{all_copies, copy_of, unforeseen_copy};
+use crate::volumes::pairs::{all_copies, unforeseen_copy};
 use crate::volumes::record::{Record, is_ready, report};
 
 /// Epochs that a restored record skips, so that it is also ahead of the hosts that are down.

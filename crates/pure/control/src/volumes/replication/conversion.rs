@@ -1,6 +1,7 @@
 //! Converts a volume from a folder to a block device, and back. The home copies the files as in a move: first while
 //! the tasks run, and the rest while they are stopped. One change then makes the new copy the data.
 
+use skep_access::block_copies::unfit_for_copies;
 use skep_model::size::format_bytes;
 use skep_model::volume::replication::labels::{SIZE_LABEL, room_for};
 use skep_model::volume::replication::{Conversion, ConversionFailure, CopiesWish, CopyContent, PairSide};
@@ -12,8 +13,9 @@ use super::adoption::adopt_chosen;
 use super::seconds::MOST_COPIES;
 use crate::plan::Plan;
 use crate::volumes::moves::{last_round_limit, may_pause, retry_delay};
-use crate::volumes::pairs::{host_problem, unfit_for_copies};
+use crate::volumes::pairs::host_problem;
 use crate::volumes::record::{Record, Records, is_ready, node_name, report};
+use crate::volumes::rollouts::defers_pause;
 use crate::volumes::uses::{Group, Uses};
 
 pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>, volume: &mut Record) {
@@ -49,7 +51,11 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
         copying.all(|own| matches!(report.arrival(&member.name, own.epoch), Some(ArrivalState::CaughtUp { .. })))
     };
     let have_caught_up = group.names.iter().filter_map(|name| records.get(name)).all(is_ready_to_finish);
-    if conversion.finishing_since.is_none() && have_caught_up && may_pause(plan, uses, records, group) {
+    if conversion.finishing_since.is_none()
+        && have_caught_up
+        && !defers_pause(view, group)
+        && may_pause(plan, uses, records, group)
+    {
         volume.status.replication.conversion = Some(Conversion { finishing_since: Some(now), ..conversion });
     }
 }

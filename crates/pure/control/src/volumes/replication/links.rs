@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use skep_access::block_copies::address;
 use skep_model::secret::SecretBytes;
 use skep_model::service::Protocol;
 use skep_model::volume::replication::{PORTS, Pair, PairLink};
 use skep_store::View;
 
 use crate::ctx::IdSource;
-use crate::volumes::pairs::address;
 use crate::volumes::record::Records;
 
 /// Returns a link without its epoch. The port is a random one, so that the next attempt avoids a program that has it.

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use skep_access::block_copies::copy_of;
 use skep_model::volume::Move;
 use skep_model::volume::replication::{
     BlockCopy, DiskState, DrbdDevice, Pair, PairPhase, PairSide, PeerLink, Takeover,
@@ -19,7 +20,7 @@ use super::arbiter::{self, Choice, Evidence};
 use super::{links, seconds};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
-use crate::volumes::pairs::{answer_of, copy_of};
+use crate::volumes::pairs::answer_of;
 use crate::volumes::record::{Record, Records, is_ready};
 use crate::volumes::uses::Group;
 

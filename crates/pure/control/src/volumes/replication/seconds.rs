@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use skep_access::block_copies::{address, unfit_for_copies};
 use skep_model::node::NodeState;
 use skep_model::volume::replication::{Pair, PairPhase, PairSide};
 use skep_model::volume::{SPENT_KEPT, SpentCopy};
@@ -11,7 +12,7 @@ use skep_store::View;
 use crate::fit::Destinations;
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
-use crate::volumes::pairs::{address, host_problem, unfit_for_copies};
+use crate::volumes::pairs::host_problem;
 use crate::volumes::record::{Record, Records, node_name};
 use crate::volumes::standby;
 use crate::volumes::uses::{Group, can_keep};

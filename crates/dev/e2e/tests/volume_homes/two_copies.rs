@@ -1,0 +1,26 @@
+//! Hosts without DRBD refuse a second copy. The tests of working copies need virtual machines.
+
+use crate::volume_homes::swarm::Swarm;
+
+const PROJECT: &str = "
+services:
+  db: {image: busybox, command: sleep 1d, volumes: ['rows:/data']}
+volumes: {rows: {labels: {skep.volume.copies: '2'}}}
+";
+
+#[test]
+fn two_copies_are_refused_without_drbd_and_the_refusal_names_the_package() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    if swarm.sh("modinfo drbd >/dev/null 2>&1 && command -v drbdsetup || true").ok().contains("drbdsetup") {
+        return;
+    }
+    swarm.write("compose.yaml", PROJECT);
+    let label = "--label skep.volume.copies=2";
+    let create =
+        format!("docker service create --detach --no-resolve-image {label} --mount src=rows,dst=/data busybox");
+    swarm.soon(&format!("{create} 2>&1"), "drbd-utils");
+    swarm.sh("skep deploy -p shop").fails("drbd-utils");
+    swarm.sh("docker stack deploy --detach --resolve-image never -c compose.yaml bank").fails("drbd-utils");
+    swarm.sh(&format!("docker volume create {label} rows")).fails("put it on the service");
+    assert_eq!(swarm.sh("docker service ls --quiet").ok(), "");
+}

@@ -1,0 +1,205 @@
+//! Checks the labels that ask for two copies of a volume (ADR 0054). Only a new request is refused, so that a service
+//! can be deployed again whatever has happened to the hosts.
+
+use std::collections::BTreeMap;
+
+use skep_model::constraint::Constraint;
+use skep_model::constraint_check::Check;
+use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::size::format_bytes;
+use skep_model::volume::claims::VolumeClaim;
+use skep_model::volume::replication::labels::{Asked, COPIES_LABEL, SIZE_LABEL, room_for};
+use skep_model::volume::replication::{CopiesWish, Replication};
+use skep_model::volume::{Home, HostVolumes, Volume, mounts};
+use skep_model::{Labels, ServiceId};
+use skep_store::{Change, View};
+
+use super::volume_facts::{exists, home};
+use crate::block_copies::{check_hosts_for_copies, report, unfit_for_copies};
+use crate::denied::{Denied, Result};
+
+/// Limit of a service's slots whose volumes are checked. The leader reports the problems of further ones.
+const MAX_SLOTS: u64 = 100;
+
+/// Data with a home to which a service writes.
+struct Written {
+    name: String,
+    folder: Option<String>,
+    asked: Asked,
+    /// The request of the live service. `None` if that does not write to this data.
+    before: Option<Asked>,
+}
+
+impl Written {
+    fn wish(&self) -> Option<CopiesWish> {
+        if self.folder.is_some() { None } else { self.asked.after(None) }
+    }
+
+    fn had_wish(&self) -> bool {
+        matches!(self.before, Some(Asked::TwoCopies(_)))
+    }
+}
+
+/// Returns nothing unless the spec or the live service has the label.
+fn written(view: &View, spec: &ServiceSpec) -> Vec<Written> {
+    let live = view.service_named(&spec.name);
+    if !has_label(spec) && !live.is_some_and(|live| has_label(&live.spec)) {
+        return Vec::new();
+    }
+    let slots = match spec.mode {
+        Mode::Replicated { replicas } => replicas.clamp(1, MAX_SLOTS),
+        _ => 1,
+    };
+    let requests = |service: &Service| {
+        let mounts = (1..=slots).flat_map(|slot| mounts::of_slot(service, slot));
+        BTreeMap::from_iter(mounts.filter(|mount| mount.is_written && !mount.is_common).map(|mount| {
+            let asked = Asked::of(&mount.labels, &service.spec.labels).unwrap_or(Asked::Nothing);
+            (mount.name, (mount.folder, asked))
+        }))
+    };
+    let earlier = live.map(|live| requests(live)).unwrap_or_default();
+    let id = live.map_or_else(|| ServiceId::from_bits(0), |live| live.id.clone());
+    let all = requests(&Service::new(id, spec.clone())).into_iter().map(|(name, (folder, asked))| Written {
+        before: earlier.get(&name).map(|(_, asked)| *asked),
+        name,
+        folder,
+        asked,
+    });
+    all.collect()
+}
+
+fn has_label(spec: &ServiceSpec) -> bool {
+    let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+    of_volumes.chain([&spec.labels]).any(|labels| labels.contains_key(COPIES_LABEL))
+}
+
+fn replication<'a>(view: &'a View, name: &str) -> Option<&'a Replication> {
+    view.get::<Volume>(name).map(|volume| &volume.status.replication)
+}
+
+fn is_replicated(view: &View, name: &str) -> bool {
+    replication(view, name).is_some_and(|replication| replication.wish.is_some())
+}
+
+fn is_homeless(view: &View, name: &str) -> bool {
+    view.get::<Volume>(name).is_some_and(|volume| volume.status.home == Home::EveryHost)
+        || view.all::<HostVolumes>().any(|report| report.spec.volumes.get(name).is_some_and(|found| found.is_homeless))
+}
+
+fn refusal(name: &str, reason: &str) -> Denied {
+    Denied::BadRequest(format!("the volume {name} cannot have two copies: {reason}"))
+}
+
+pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+    let all = written(view, spec);
+    for data in &all {
+        let Some(wish) = data.wish() else { continue };
+        let refuse = |reason: String| refusal(&data.name, &reason);
+        if !data.had_wish() && !is_replicated(view, &data.name) {
+            check_nodes(view, spec, &data.name).map_err(refuse)?;
+        }
+        if data.before != Some(data.asked) {
+            check_size(view, &data.name, wish).map_err(refuse)?;
+        }
+    }
+    check_can_follow(view, &all)
+}
+
+/// Checks the claims that a write through the Kubernetes API gives two copies.
+pub(super) fn check_claims(view: &View, changes: &[Change]) -> Result<()> {
+    let asks = |claim: &VolumeClaim| matches!(Asked::of(&claim.labels, &Labels::new()), Ok(Asked::TwoCopies(_)));
+    for change in changes {
+        if let Change::Put(resource) = change
+            && let Some(claim) = resource.of_kind::<VolumeClaim>()
+            && asks(claim.spec)
+            && !view.get::<VolumeClaim>(claim.name).is_some_and(|earlier| asks(earlier.spec))
+            && !is_replicated(view, claim.name)
+        {
+            check_hosts_for_copies(view, |_| true).map_err(|reason| refusal(claim.name, &reason))?;
+        }
+    }
+    Ok(())
+}
+
+fn check_nodes(view: &View, spec: &ServiceSpec, name: &str) -> std::result::Result<(), String> {
+    if is_homeless(view, name) {
+        return Err(format!("it has a driver, options or a copy on each node; give its mount {COPIES_LABEL}=1"));
+    }
+    let constraints = spec.task.constraints().filter_map(|text| text.parse::<Constraint>().ok());
+    let checks = Vec::from_iter(constraints.map(Check::from));
+    check_hosts_for_copies(view, |node| checks.iter().all(|check| check.holds(node)))?;
+    match home(view, name).and_then(|home| unfit_for_copies(view, home)) {
+        Some(reason) => Err(format!("{reason}. Or take the data from there first with `skep volume move {name} NODE`")),
+        None => Ok(()),
+    }
+}
+
+fn check_size(view: &View, name: &str, wish: CopiesWish) -> std::result::Result<(), String> {
+    let Some(data) = home(view, name).and_then(|home| report(view, home)?.volumes.get(name)?.bytes) else {
+        return Ok(());
+    };
+    let (size, needed) = (wish.device_bytes(0, data), room_for(data));
+    if size >= needed || replication(view, name).is_some_and(|replication| replication.pair.is_some()) {
+        return Ok(());
+    }
+    Err(format!(
+        "its files need {}, and its size is {}; raise the label {SIZE_LABEL}",
+        format_bytes(needed),
+        format_bytes(size)
+    ))
+}
+
+/// Refuses data with one copy beside data with two, unless a label says so or the live service has both already.
+fn check_can_follow(view: &View, all: &[Written]) -> Result<()> {
+    let Some(double) = all.iter().find(|data| data.wish().is_some()) else { return Ok(()) };
+    let is_new = !all.iter().any(Written::had_wish);
+    let is_single = |data: &&Written| {
+        data.wish().is_none()
+            && data.asked != Asked::OneCopy
+            && !is_replicated(view, &data.name)
+            && !is_homeless(view, &data.name)
+    };
+    let Some(single) = all.iter().filter(is_single).find(|data| is_new || data.before.is_none()) else { return Ok(()) };
+    let (other, way_out) = match &single.folder {
+        Some(folder) => (format!("the folder {folder}"), "Put those files into a volume".to_owned()),
+        None => (
+            format!("the volume {}", single.name),
+            format!("Put the label {COPIES_LABEL}=2 on the service, for all its volumes and those of its image"),
+        ),
+    };
+    Err(Denied::BadRequest(format!(
+        "the tasks could not follow the volume {0} to its second copy, because they also write to {other}, which has \
+         one. {way_out}. To accept that they wait for their host, set {COPIES_LABEL} to 1 on the service and to 2 on \
+         {0}",
+        double.name
+    )))
+}
+
+pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
+    let all = written(view, spec);
+    let changed = all.iter().filter(|data| data.folder.is_none() && data.before != Some(data.asked));
+    changed.filter_map(|data| pitfall(view, data)).collect()
+}
+
+fn pitfall(view: &View, data: &Written) -> Option<String> {
+    let name = &data.name;
+    let pair = replication(view, name).and_then(|replication| replication.pair.as_ref());
+    let not_ready = "is not ready until `skep volume ls` shows it as in-sync";
+    Some(match (data.asked, pair) {
+        (Asked::TwoCopies(_), None) if exists(view, name) => {
+            format!("the volume {name} is converted, which restarts its tasks once. Its second copy {not_ready}")
+        }
+        (Asked::TwoCopies(_), None) => format!("the second copy of the volume {name} {not_ready}"),
+        (Asked::TwoCopies(wish), Some(pair)) if wish.bytes.is_some_and(|bytes| bytes < pair.bytes) => format!(
+            "the volume {name} keeps its size of {}. To shrink it, convert it with {COPIES_LABEL}=1, and then back",
+            format_bytes(pair.bytes)
+        ),
+        (Asked::OneCopy, Some(_)) => {
+            format!("the volume {name} is converted to one copy, which restarts its tasks once")
+        }
+        (Asked::Nothing, _) if data.had_wish() && is_replicated(view, name) => {
+            format!("the volume {name} keeps its two copies without the label. {COPIES_LABEL}=1 converts it back")
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,186 @@
+//! Describes the two copies of a replicated volume. The report of a node that is down counts for nothing.
+
+use std::time::Duration;
+
+use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen};
+use skep_control::volumes::reason_to_wait;
+use skep_model::Timestamp;
+use skep_model::overview::{BlockCopyRow, ReplicationRow, TakeoverRow};
+use skep_model::resource::Stored;
+use skep_model::size::format_bytes;
+use skep_model::volume::replication::labels::SIZE_LABEL;
+use skep_model::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
+use skep_model::volume::{ArrivalState, Volume};
+use skep_store::View;
+
+use crate::rows::{hostname, report};
+
+const TAKEOVER_SHOWN: Duration = Duration::from_hours(24);
+/// A device is nearly full from this percentage.
+const FULL_PERCENT: u8 = 90;
+
+pub(crate) const CATCHING_UP: &str = "catching-up";
+const CONVERTING: &str = "converting";
+const UP_TO_DATE: &str = "up-to-date";
+const FROZEN: &str = "frozen";
+
+/// The word of a state, whether it needs attention, and its sentence.
+type State = (&'static str, bool, String);
+
+pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> Option<ReplicationRow> {
+    let replication = &volume.status.replication;
+    let pair = replication.pair.as_deref();
+    if replication.wish.is_none() && pair.is_none() {
+        return None;
+    }
+    let mut row = pair.map(|pair| facts(view, pair, now)).unwrap_or_default();
+    if pair.is_none() {
+        row.valid_copies = volume.status.home.node().is_some_and(|home| !view.is_node_lost(home)).into();
+    }
+    let (state, failing, mut summary) = match (pair, &replication.conversion) {
+        (Some(pair), _) if is_stalled(view, pair) => stalled(view, volume, pair),
+        (_, Some(conversion)) => {
+            row.copies.extend(new_copy(view, volume, conversion));
+            let goal = if pair.is_some() { "one copy" } else { "two copies" };
+            let tasks = match conversion.finishing_since {
+                Some(_) => "are stopped for the last round",
+                None => "restart once, when its files are copied and no deploy is under way",
+            };
+            (CONVERTING, false, format!("It is being converted to {goal}. Its tasks {tasks}."))
+        }
+        (Some(pair), None) => working(view, pair),
+        (None, None) => ("pending", false, "It has no second copy yet.".to_owned()),
+    };
+    if let Some(problem) = replication.problem.as_ref().filter(|problem| !summary.contains(*problem)) {
+        summary += &format!(" Problem: {}.", problem.trim_end_matches('.'));
+    }
+    Some(ReplicationRow { state: state.to_owned(), summary, failing: failing || replication.problem.is_some(), ..row })
+}
+
+/// Whether the home is not known to complete writes.
+pub(crate) fn is_stalled(view: &View, pair: &Pair) -> bool {
+    pair.phase.is_undecided()
+        || is_frozen(view, pair)
+        || !device_of(view, &pair.home).is_some_and(|device| device.disk.is_whole())
+}
+
+fn stalled(view: &View, volume: &Stored<'_, Volume>, pair: &Pair) -> State {
+    let is_connected =
+        pair.sides().any(|side| device_of(view, side).is_some_and(|device| device.peer_disk().is_some()));
+    let is_home_mute = is_connected && view.is_node_lost(&pair.home.node);
+    if goes_on_by_itself(view, pair) && !is_home_mute {
+        return ("deciding", true, "Its writes wait while the managers choose the copy that goes on.".to_owned());
+    }
+    let state = if pair.sides().all(|side| view.is_node_lost(&side.node)) { "unknown" } else { "waiting" };
+    let reason = reason_to_wait(view, volume).unwrap_or_else(|| "its home has no whole copy".to_owned());
+    (state, true, format!("It waits: {reason}."))
+}
+
+fn working(view: &View, pair: &Pair) -> State {
+    let home = hostname(view, &pair.home.node);
+    let only = format!("Its only valid copy is on {home}.");
+    let Some(node) = pair.second_node() else { return ("alone", true, only) };
+    let (second, is_down) = (hostname(view, node), view.is_node_lost(node));
+    match pair.phase {
+        _ if is_down && is_in_sync(view, pair) => (
+            "in-sync",
+            true,
+            format!("{home} reports both copies as in sync, but {second} is down and could not take over."),
+        ),
+        _ if is_down => ("alone", true, format!("{only} The other is on {second}, which is down.")),
+        PairPhase::Growing => ("growing", false, format!("Its copies on {home} and {second} are growing.")),
+        _ if is_in_sync(view, pair) => ("in-sync", false, format!("Every synced write is on {home} and {second}.")),
+        PairPhase::CatchingUp => (CATCHING_UP, false, format!("{only} The copy on {second} is catching up.")),
+        _ => ("alone", true, format!("{only} The copy on {second} is not connected yet.")),
+    }
+}
+
+fn is_in_sync(view: &View, pair: &Pair) -> bool {
+    pair.phase.has_both()
+        && pair.sides().find_map(|side| device_of(view, side)).is_some_and(|device| device.is_in_sync())
+}
+
+/// Returns the bytes of the device that are equal on both hosts, while they are connected.
+pub(super) fn copied_bytes(view: &View, pair: &Pair) -> Option<u64> {
+    match device_of(view, &pair.home)?.link {
+        PeerLink::Up { behind_bytes, .. } => Some(pair.bytes.saturating_sub(behind_bytes)),
+        PeerLink::Off | PeerLink::Connecting => None,
+    }
+}
+
+fn percent(part: u64, whole: u64) -> Option<u8> {
+    u8::try_from(part.min(whole).saturating_mul(100).checked_div(whole)?).ok()
+}
+
+/// Returns a row without the state.
+fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
+    let copies = Vec::from_iter(pair.sides().map(|side| copy(view, pair, side)));
+    let has_valid_one = copies.iter().any(|copy| [UP_TO_DATE, FROZEN].contains(&copy.state.as_str()));
+    let used_bytes = copy_of(view, &pair.home).and_then(|copy| copy.used_bytes);
+    let full = used_bytes.and_then(|used| percent(used, pair.bytes)).filter(|share| *share >= FULL_PERCENT);
+    let filling = full.map(|share| {
+        let advice = if pair.wanted_bytes > pair.bytes {
+            "It has yet to grow".to_owned()
+        } else {
+            format!("Raise the label {SIZE_LABEL}, or the request of its claim")
+        };
+        format!("{share}% of its {} are used. {advice}.", format_bytes(pair.bytes))
+    });
+    let takeover = pair.takeover.as_ref().filter(|takeover| now.since(takeover.at) < TAKEOVER_SHOWN).map(|takeover| {
+        let from = hostname(view, &takeover.from);
+        let summary = format!(
+            "Its second copy took over from {from} at {}, with every synced write.",
+            takeover.at.whole_seconds()
+        );
+        TakeoverRow { at: takeover.at.to_string(), from, summary }
+    });
+    ReplicationRow {
+        valid_copies: if is_in_sync(view, pair) { 2 } else { has_valid_one.into() },
+        bytes: Some(pair.bytes),
+        used_bytes,
+        filling: filling.unwrap_or_default(),
+        copies,
+        takeover,
+        ..ReplicationRow::default()
+    }
+}
+
+fn copy(view: &View, pair: &Pair, side: &PairSide) -> BlockCopyRow {
+    let is_home = *side == pair.home;
+    let state = match device_of(view, side) {
+        None if view.is_node_lost(&side.node) => "unreachable",
+        None => "absent",
+        Some(device) if device.disk == DiskState::Failed => "failed",
+        Some(device) if device.is_frozen => FROZEN,
+        Some(_) if is_in_sync(view, pair) => UP_TO_DATE,
+        Some(_) if !is_home && pair.phase == PairPhase::CatchingUp && !is_stalled(view, pair) => CATCHING_UP,
+        // DRBD calls a disconnected copy up to date, whatever its peer has written since.
+        Some(device) if device.disk == DiskState::Behind || (!is_home && pair.phase == PairPhase::Alone) => "behind",
+        Some(_) if is_home && !pair.phase.is_undecided() => UP_TO_DATE,
+        Some(_) => "unconfirmed",
+    };
+    let copied = if state == CATCHING_UP { copied_bytes(view, pair) } else { None };
+    copy_row(view, side, is_home, state, copied.and_then(|copied| percent(copied, pair.bytes)))
+}
+
+/// The copy that a conversion makes on the home.
+fn new_copy(view: &View, volume: &Stored<'_, Volume>, conversion: &Conversion) -> Option<BlockCopyRow> {
+    let side = PairSide { node: volume.status.home.node()?.clone(), key: volume.spec.marker(conversion.epoch).key() };
+    let share = match report(view, &side.node)?.arrival(volume.name, conversion.epoch) {
+        Some(ArrivalState::Copying { done_bytes, total_bytes, .. }) => percent(*done_bytes, *total_bytes),
+        Some(ArrivalState::CaughtUp { .. }) => Some(100),
+        Some(ArrivalState::Failed(_)) | None => None,
+    };
+    Some(copy_row(view, &side, true, CONVERTING, share))
+}
+
+fn copy_row(view: &View, side: &PairSide, is_home: bool, state: &str, percent: Option<u8>) -> BlockCopyRow {
+    BlockCopyRow {
+        node: hostname(view, &side.node),
+        node_id: side.node.to_string(),
+        key: side.key.clone(),
+        role: if is_home { "home" } else { "second" }.to_owned(),
+        state: state.to_owned(),
+        percent,
+    }
+}

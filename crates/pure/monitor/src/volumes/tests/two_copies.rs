@@ -1,0 +1,89 @@
+use skep_model::VolumeId;
+use skep_model::assignment::TaskReport;
+use skep_model::node::NodeStatus;
+use skep_model::task::TaskStatus;
+use skep_model::volume::replication::*;
+
+use super::*;
+
+const GIB: u64 = 1 << 30;
+
+fn block_copy(disk: DiskState, link: PeerLink) -> BlockCopy {
+    let note = CopyNote {
+        name: "data".into(),
+        id: VolumeId::from_bits(1),
+        epoch: 5,
+        attached_in: 2,
+        connected_in: 4,
+        content: CopyContent::Data,
+        bytes: GIB,
+        reserved_bytes: GIB,
+        formatted_bytes: GIB,
+        set_aside_at: None,
+    };
+    let device = DrbdDevice { is_primary: false, is_frozen: false, disk, link, bytes: GIB };
+    BlockCopy { note, device: Some(device), used_bytes: None, plain_container: None, problem: None }
+}
+
+fn connected(peer_disk: DiskState, behind_bytes: u64) -> BlockCopy {
+    block_copy(DiskState::UpToDate, PeerLink::Up { peer_disk, is_peer_primary: false, behind_bytes })
+}
+
+impl Swarm {
+    /// The leader decides nothing after this change.
+    fn force(&mut self, change: Change) {
+        self.store.apply(self.view().index() + 1, 1, &Batch::new(NOW, vec![change])).unwrap();
+    }
+
+    /// Both nodes report `copy`, and the task runs.
+    fn paired(phase: PairPhase, copy: &BlockCopy) -> Self {
+        let mut swarm = Self::settled();
+        let side = |node: &str| PairSide { node: id(node), key: node.into() };
+        let pair = Pair { second: Some(side("n2")), phase, trusted_before: 4, ..Pair::alone(side("n1"), GIB, NOW) };
+        let mut status = swarm.view().get::<Volume>("data").unwrap().status.clone();
+        status.replication.pair = Some(Box::new(pair));
+        swarm.force(swarm.view().put(Resource::with_status("data", swarm.spec(), status)));
+        for node in ["n1", "n2"] {
+            let mut volumes = report(swarm.view(), &id(node)).unwrap().clone();
+            volumes.block_copies.insert(node.into(), copy.clone());
+            swarm.force(swarm.view().put(Resource::new(node, volumes)));
+        }
+        let task_id = swarm.view().tasks().next().unwrap().id.clone();
+        let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
+        swarm.force(Change::SetTaskStatus(vec![TaskReport { task_id, status }]));
+        swarm
+    }
+}
+
+#[test]
+fn copies_are_in_sync_only_on_the_word_of_a_node_that_is_up() {
+    let mut swarm = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0));
+    assert_eq!((&*swarm.row().replication.unwrap().state, &*swarm.alerts(NOW)), ("in-sync", ""));
+    for (node, state, valid) in [("n2", "in-sync", 2), ("n1", "unknown", 0)] {
+        let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
+        swarm.force(Change::SetNodeStatus { node_id: id(node), status });
+        let row = swarm.row().replication.unwrap();
+        assert_eq!((&*row.state, row.valid_copies, row.failing), (state, valid, true));
+        assert!(row.summary.contains(&format!("{node} is down")), "{row:?}");
+    }
+}
+
+#[test]
+fn a_copy_that_catches_up_and_a_full_device_are_alerts() {
+    let copy = BlockCopy { used_bytes: Some(GIB), ..connected(DiskState::Behind, GIB / 4) };
+    let swarm = Swarm::paired(PairPhase::CatchingUp, &copy);
+    let row = swarm.row().replication.unwrap();
+    assert_eq!((row.valid_copies, row.copies[1].percent), (1, Some(75)));
+    assert_eq!(swarm.alerts(NOW), "volume-copies/data volume-filling/data");
+}
+
+#[test]
+fn a_service_on_a_frozen_volume_is_not_green() {
+    let mut copy = block_copy(DiskState::UpToDate, PeerLink::Connecting);
+    copy.device.as_mut().unwrap().is_frozen = true;
+    let swarm = Swarm::paired(PairPhase::InSync, &copy);
+    let health = crate::services::service_rows(swarm.view(), NOW).remove(0).1.health;
+    assert_eq!(health.state, "frozen");
+    assert!(health.summary.contains("is frozen on n1"), "{health:?}");
+    assert_eq!(swarm.alerts(NOW), "volume-copies/data volume-waiting/data");
+}
