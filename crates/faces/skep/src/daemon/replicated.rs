@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use skep_drbd::Replicas;
+use skep_engine::Engine;
 use skep_engine::volume::VolumeStore;
 use skep_model::error::sentence;
 use tokio::task::JoinSet;
@@ -49,4 +51,16 @@ pub(super) async fn unmount_all(store: &VolumeStore) {
     if tokio::time::timeout(LONGEST_UNMOUNT, unmounts.join_all()).await.is_err() {
         tracing::warn!("a replicated volume was not unmounted in time, probably because it is frozen");
     }
+}
+
+/// Takes all devices out of the kernel, after the containers were stopped. The copies' files stay.
+pub(super) async fn tear_down(engine: &Engine) -> anyhow::Result<()> {
+    let store = engine.volumes().clone();
+    // A container that could not stop must not see its frozen writes complete.
+    for (name, key) in store.device_offers() {
+        engine.kill_users_of_device(&name, &key).await?;
+    }
+    let replicas = Replicas::new(&engine.config().data_root, &engine.config().exec_root);
+    let runtime = tokio::runtime::Handle::current();
+    Ok(skep_os::blocking(move || replicas.tear_down(|| runtime.block_on(unmount_all(&store)))).await?)
 }

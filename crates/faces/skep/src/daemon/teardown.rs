@@ -49,8 +49,9 @@ async fn stop_containers(settings: &Settings) -> anyhow::Result<()> {
     let engine =
         Engine::open_to_stop(settings.engine_config()?, sandboxes).await.context("cannot take over the containers")?;
     engine.stop_with_host(&|_| ()).await;
+    let devices_removed = replicated::tear_down(&engine).await;
     let left = engine.list(ListOptions::default());
-    replicated::unmount_all(engine.volumes()).await;
+
     net.end_companions().await;
     engine.close().await;
     net.close().await;
@@ -61,7 +62,7 @@ async fn stop_containers(settings: &Settings) -> anyhow::Result<()> {
             names.join(", ")
         );
     }
-    Ok(())
+    devices_removed.context("cannot take the replicated volumes out of the kernel; run `skep teardown` again")
 }
 
 /// Deletes the exec root. Its files are useless after a reboot, but a mount below it may contain data, such as a
