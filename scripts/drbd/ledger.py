@@ -16,6 +16,7 @@ PORT = 5432
 PROTOCOL_VERSION = 3 << 16
 # Debian's mypy does not know this option of `socket`.
 TCP_USER_TIMEOUT = 18
+GREETING_SECONDS = 5
 PAUSE_SECONDS = 0.05
 RECONNECT_SECONDS = 0.5
 
@@ -25,7 +26,8 @@ class Session:
 
     def __init__(self, vm: Vm, port: int = PORT, seconds: Optional[float] = 120) -> None:
         self.socket = socket.create_connection((vm.side_door, port), timeout=3)
-        self.socket.settimeout(seconds)
+        # A connection that is made while the container starts may never get an answer.
+        self.socket.settimeout(GREETING_SECONDS)
         # The probes tell a dead host from a frozen server, whose late answer must be heard.
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
@@ -33,6 +35,7 @@ class Session:
         self.socket.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, 10_000)
         self.stream = self.socket.makefile("rb")
         self.exchange(b"", struct.pack("!I", PROTOCOL_VERSION) + b"user\0postgres\0\0")
+        self.socket.settimeout(seconds)
 
     def close(self) -> None:
         self.stream.close()
