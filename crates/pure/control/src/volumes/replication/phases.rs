@@ -55,6 +55,10 @@ pub(super) fn advance(
         let used = copy_of(&view, &pair.home).and_then(|copy| copy.used_bytes);
         pair.wanted_bytes = wish.device_bytes(pair.bytes, used.unwrap_or(0));
     }
+    // A disk that is too full to grow the copy must not fail the move away from it.
+    if volume.status.moving.is_some() {
+        pair.wanted_bytes = pair.bytes;
+    }
     Scene { plan, view: &view, records, group, volume, pair: &mut pair, ids }.advance();
     volume.status.replication.pair = Some(pair);
 }
@@ -133,7 +137,8 @@ impl<'a> Scene<'a> {
         let Some(witness) = witness.filter(|side| is_ready(view, &side.node)) else { return false };
         let Some(BlockCopy { note, device: Some(device), problem, .. }) = copy_of(view, witness) else { return true };
         let has_tried = self.pair.link.as_ref().is_some_and(|link| link.epoch == note.connected_in);
-        let is_stuck = problem.is_some() && note.epoch != self.volume.status.replication.epoch;
+        let is_stuck =
+            problem.is_some() && note.epoch != self.volume.status.replication.epoch && self.has_lasted(HOME_AWAITED);
         match device.link {
             // To disconnect would freeze a home that no order reaches.
             PeerLink::Up { .. } if is_home_lost => false,
