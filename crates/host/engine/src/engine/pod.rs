@@ -109,11 +109,21 @@ impl Engine {
         if !is_main(&record) || main.run_state.borrow().has_pod_ended {
             return;
         }
-        self.remove_namespaces(main).await;
+        let shared = self.shared_folder(&main.id);
+        let closed = shared.with_extension("closed");
         let starts_with_host = self.ends_with_host() && record.setup().is_some();
-        if !starts_with_host {
-            let shared = self.shared_folder(&main.id);
-            let _ = blocking(move || std::fs::remove_dir_all(shared)).await;
+        // This comes first, so that the next daemon does not take a pod that is half closed for one that has rebooted.
+        // A full disk may refuse the new name.
+        let doomed = if starts_with_host {
+            None
+        } else if std::fs::rename(&shared, &closed).is_ok() {
+            Some(closed)
+        } else {
+            Some(shared)
+        };
+        self.remove_namespaces(main).await;
+        if let Some(folder) = doomed {
+            let _ = blocking(move || std::fs::remove_dir_all(folder)).await;
         }
         // While the host goes down, the record on disk must stay "running": an exit with 0 would complete the task.
         if record.sandbox.is_some() && !self.ends_with_host() {
@@ -138,15 +148,14 @@ impl Engine {
         }
     }
 
+    pub(super) fn has_pod_run(&self, main: &ContainerId) -> bool {
+        let mut records = self.containers().into_iter().map(|container| container.record());
+        records.any(|record| record.main_id() == main && record.state.runs > 0)
+    }
+
     /// Cleans up after the pods that are not open, and returns the main containers of the others.
     pub(super) async fn adopt_pods(&self) -> Vec<ContainerId> {
         let containers = self.containers();
-        let has_run = |main: &ContainerId| {
-            containers
-                .iter()
-                .map(|container| container.record())
-                .any(|record| record.main_id() == main && record.state.runs > 0)
-        };
         let mut open = Vec::new();
         for main in containers.iter().filter(|container| is_main(&container.record())) {
             if self.is_pod_open(&main.id) {
@@ -155,7 +164,7 @@ impl Engine {
                 for member in containers.iter().filter(|container| *container.record().main_id() == main.id) {
                     member.update_or_warn(|record| record.state.ran_before_reboot = record.state.runs > 0);
                 }
-            } else if has_run(&main.id) {
+            } else if self.has_pod_run(&main.id) {
                 self.close_pod_of(main).await;
             }
         }

@@ -36,9 +36,10 @@ impl Engine {
 
     pub(super) fn make_pod_volumes(&self, main: &ContainerRecord) -> io::Result<()> {
         let group = fs_group(main);
+        let has_run = self.has_pod_run(&main.id);
         for (medium, path) in self.pod_volumes(main) {
             // A folder that has outlasted a reboot keeps the owner and the mode that its programs gave it.
-            if main.state.ran_before_reboot && path.exists() {
+            if has_run && path.exists() {
                 continue;
             }
             if medium == Medium::Projected {

@@ -95,7 +95,8 @@ impl PodSupply {
     /// Whether a power failure has cut the container's image short. Only a new pod pulls it again.
     pub(super) fn has_lost_image(&self, container_id: &str) -> bool {
         let Ok(record) = self.engine.inspect(container_id) else { return false };
-        record.state.ran_before_reboot && self.engine.images().resolve(&record.image_id).is_err()
+        let is_first_in_boot = record.state.ran_before_reboot || record.state.runs == 0;
+        is_first_in_boot && self.engine.images().resolve(&record.image_id).is_err()
     }
 
     /// Makes again what a reboot has taken, writes the pod's files, and gives the container at `index` the values for

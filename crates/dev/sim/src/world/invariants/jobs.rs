@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::ServiceId;
 use skep_model::node::{Availability, Node, NodeState};
+use skep_model::pod::JOB_UID_LABELS;
 use skep_model::service::Mode;
 use skep_model::task::{RestartCondition, TaskState};
 use skep_store::{Object, SlotKey};
@@ -12,8 +13,9 @@ use skep_store::{Object, SlotKey};
 use super::replicas::waiting_for_an_address;
 use super::{Entry, Holds, Invariant, Settled};
 
-/// One execution of a job: the service and its iteration.
-type Run = (ServiceId, u64);
+/// One execution of a job: the service, its iteration, and the uid of a Kubernetes Job. A new Job takes over the
+/// service in which its namesake has left orphans.
+type Run = (ServiceId, u64, Option<String>);
 
 #[derive(Default)]
 pub(crate) struct Jobs {
@@ -25,7 +27,8 @@ impl Invariant for Jobs {
         for event in entry.events {
             let Object::Task(old, Some(task)) = &event.object else { continue };
             let (Some(iteration), Some(place)) = (task.job_iteration, SlotKey::of(task)) else { continue };
-            let complete = self.complete.entry((task.service_id.clone(), iteration)).or_default();
+            let uid = task.identity().and_then(|identity| identity.labels.get(JOB_UID_LABELS[0])).cloned();
+            let complete = self.complete.entry((task.service_id.clone(), iteration, uid)).or_default();
             if old.is_none() && complete.contains(&place) {
                 let (name, index) = (task.slot_name(), entry.index);
                 return Err(format!("{name} was complete in run {iteration} and is made again at entry {index}"));
@@ -45,7 +48,7 @@ impl Invariant for Jobs {
             let Mode::ReplicatedJob { total_completions, .. } = service.spec.mode else { continue };
             let policy = service.spec.task.restart.unwrap_or_default();
             let gives_up = policy.max_attempts > 0 || policy.condition == RestartCondition::None;
-            let run = (service.id.clone(), service.job_iteration().unwrap_or_default());
+            let run = (service.id.clone(), service.job_iteration().unwrap_or_default(), None);
             let complete = self.complete.get(&run).map_or(0, BTreeSet::len) as u64;
             let can_run = view.nodes().any(|n| works(n)) && waiting_for_an_address(view, service) == 0;
             if !gives_up && can_run && complete != total_completions {
