@@ -9,6 +9,7 @@ pub mod database;
 pub mod departure;
 pub mod history;
 mod host;
+mod image_pull;
 pub mod mounts;
 pub mod occupancy;
 mod order;
@@ -25,7 +26,8 @@ use serde::{Deserialize, Serialize};
 pub use self::host::{
     Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy,
 };
-pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
+pub use self::image_pull::ImagePull;
+pub use self::order::{Duty, Grant, VolumeOrder};
 use self::replication::Replication;
 pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};

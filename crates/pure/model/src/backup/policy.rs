@@ -16,6 +16,7 @@ use crate::task::Mount;
 use crate::time::duration_within;
 use crate::volume::database;
 use crate::volume::mounts::{FOLDERS_LABEL, HomedMount, has_mount_with_home, written_with_home};
+use crate::volume::replication::labels::COPIES_LABEL;
 use crate::{Labels, ServiceId};
 
 pub const SCHEDULE_LABEL: &str = "skep.backup";
@@ -85,6 +86,11 @@ impl Policy {
         let labels = Layers { volume, service, inherits_hook: !volume.contains_key(CONSISTENCY_LABEL) };
         if labels.get(HOOK_LABEL).is_some() && labels.get(CONSISTENCY_LABEL).is_some() {
             return invalid(format!("the labels {HOOK_LABEL} and {CONSISTENCY_LABEL} exclude each other: remove one"));
+        }
+        if labels.get(PROMOTE_LABEL).is_some() && labels.get(COPIES_LABEL) == Some("2") {
+            return invalid(format!(
+                "label {PROMOTE_LABEL} would give up writes that {COPIES_LABEL}=2 keeps: remove one of them"
+            ));
         }
         for (key, needed) in [(HOOK_FILE_LABEL, HOOK_LABEL), (LOAD_LABEL, HOOK_LABEL), (PROMOTE_LABEL, STANDBY_LABEL)] {
             if labels.get(key).is_some() && labels.get(needed).is_none() {
@@ -289,5 +295,12 @@ mod tests {
         assert_eq!(check(&spec), Ok(()));
         spec.mode = Mode::Replicated { replicas: 2 };
         assert!(check(&spec).unwrap_err().0.contains("{{.Task.Slot}}"));
+    }
+
+    #[test]
+    fn a_replicated_volume_does_not_fall_back_to_its_standby_by_itself() {
+        let pairs = [(STANDBY_LABEL, "1m"), (PROMOTE_LABEL, "5m"), (COPIES_LABEL, "2")];
+        let labels = Labels::from(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        assert!(Policy::of(&labels, &Labels::new()).unwrap_err().0.contains("would give up writes"));
     }
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::image_pull::ImagePull;
 use super::replication::ReplicationOrder;
 use super::{Marker, Origin, StandbyGrant};
-use crate::secret::SecretBytes;
+
 use crate::{Labels, NodeId, ServiceId, VolumeId};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -73,13 +74,6 @@ pub struct Grant {
     /// Present in the last round: the time that those tasks may take to stop. Meanwhile no container may begin to write
     /// to the volume.
     pub stop_within: Option<Duration>,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ImagePull {
-    pub image: String,
-    /// The registry's credentials, as in a task's spec.
-    pub auth: Option<SecretBytes>,
 }
 
 impl VolumeOrder {

@@ -5,7 +5,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
-use crate::backup::policy::PROMOTE_LABEL;
 use crate::error::{Invalid, invalid};
 use crate::service::ServiceSpec;
 use crate::size::parse_bytes;
@@ -61,9 +60,6 @@ impl Asked {
             };
         }
         match is_two(COPIES_LABEL)? {
-            true if get(PROMOTE_LABEL).is_some() => invalid(format!(
-                "label {PROMOTE_LABEL} would give up writes that {COPIES_LABEL}=2 keeps: remove one of them"
-            )),
             true => Ok(Self::TwoCopies(wish)),
             false if wish.needs_both => {
                 invalid(format!("label {MIN_COPIES_LABEL}=2 needs {COPIES_LABEL}=2: remove it"))
@@ -168,14 +164,7 @@ mod tests {
 
     #[test]
     fn labels_that_cannot_be_followed_are_refused() {
-        let wrong = [
-            "copies=3",
-            "size=1G",
-            "copies=2 size=1M",
-            "copies=2 size=2T",
-            "copies=1 min-copies=2",
-            "copies=2 standby.promote=5m",
-        ];
+        let wrong = ["copies=3", "size=1G", "copies=2 size=1M", "copies=2 size=2T", "copies=1 min-copies=2"];
         for text in wrong {
             assert!(Asked::of(&labels(text), &Labels::new()).is_err(), "{text}");
         }
