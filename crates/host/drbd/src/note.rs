@@ -70,6 +70,7 @@ mod tests {
             name: "data".into(),
             id: VolumeId::from_bits(1),
             epoch,
+            was_home: false,
             attached_in: 1,
             connected_in: 0,
             content: CopyContent::Data,

@@ -248,15 +248,11 @@ impl VolumeStatus {
         folders.chain(self.block_copies_as_spent(now)).collect()
     }
 
-    /// The home's block copy is kept for a day. The second adds nothing to it, and goes as soon as it may.
+    /// Returns both block copies, to be kept for a day.
     pub fn block_copies_as_spent(&self, now: Timestamp) -> Vec<SpentCopy> {
-        let Some(pair) = &self.replication.pair else { return Vec::new() };
-        let spent = pair.sides().map(|side| {
-            let may_be_newest = *side == pair.home || pair.phase.is_undecided();
-            let kept_until = if may_be_newest { now.plus(SPENT_KEPT) } else { now };
-            SpentCopy { node: side.node.clone(), key: side.key.clone(), kept_until: Some(kept_until) }
-        });
-        spent.collect()
+        let kept_until = Some(now.plus(SPENT_KEPT));
+        let sides = self.replication.pair.iter().flat_map(|pair| pair.sides());
+        sides.map(|side| SpentCopy { node: side.node.clone(), key: side.key.clone(), kept_until }).collect()
     }
 
     /// Whether its tasks are stopped for the last round of a move or a conversion.

@@ -198,6 +198,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("TaskStatus.pod", Needs::of_all(Format(2))),
         ("ValueSource::TokenFor", Needs::of_all(Format::THIRD)),
         ("VolumeClaim.labels", Needs::of_all(Format::THIRD)),
+        ("VolumeOrder.replication", Needs::of_managers(Format::THIRD)),
         ("VolumeStatus.is_provisional", Needs::of_managers(Format::THIRD)),
         ("VolumeStatus.replication", Needs::of_managers(Format::THIRD)),
         ("Work::RestoreImages", Needs::of_managers(Format::THIRD)),

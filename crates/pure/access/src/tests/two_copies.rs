@@ -16,6 +16,7 @@ fn block_copy(disk: DiskState, link: PeerLink) -> BlockCopy {
         name: DATA.into(),
         id: VolumeId::from_bits(1),
         epoch: 5,
+        was_home: false,
         attached_in: 2,
         connected_in: 4,
         content: CopyContent::Data,

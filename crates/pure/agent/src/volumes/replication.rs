@@ -145,6 +145,7 @@ pub fn creation(name: &str, order: &VolumeOrder) -> Option<Step> {
         name: name.to_owned(),
         id: order.id.clone(),
         epoch,
+        was_home: copy.role != CopyRole::Second,
         attached_in: epoch,
         connected_in: 0,
         content,
@@ -202,8 +203,13 @@ fn follow(order: &VolumeOrder, copy: &CopyOrder, state: &CopyState) -> Option<St
             return take_down(state);
         }
     }
-    let followed =
-        CopyNote { id: order.id.clone(), epoch: order.replication.epoch, set_aside_at: None, ..note.clone() };
+    let followed = CopyNote {
+        id: order.id.clone(),
+        epoch: order.replication.epoch,
+        was_home: copy.role != CopyRole::Second,
+        set_aside_at: None,
+        ..note.clone()
+    };
     if followed != *note {
         return Some(Step::Note(followed));
     }

@@ -43,7 +43,7 @@ pub(super) fn unforeseen_copy<'a>(view: &'a View, volume: &'a Record) -> Option<
         note.id == volume.spec.id && note.set_aside_at.is_none() && note.epoch > volume.status.replication.epoch
     };
     let copies = all_copies(view, &volume.name).filter(|(_, copy)| is_unforeseen(copy));
-    copies.max_by_key(|(_, copy)| (copy.note.epoch, copy.device.is_some_and(|device| device.is_primary)))
+    copies.max_by_key(|(_, copy)| (copy.note.epoch, copy.note.was_home))
 }
 
 /// The reason why nothing is decided about a volume, if its record is older than its copies.
@@ -59,12 +59,13 @@ pub(super) fn outdated_record(view: &View, volume: &Record) -> Option<String> {
 pub(super) fn unknown_copy(view: &View, volume: &Record) -> Option<String> {
     let name = &volume.name;
     let foreign = all_copies(view, name).filter(|(_, copy)| copy.note.id != volume.spec.id);
-    let Some((newest, _)) = foreign.max_by_key(|(_, copy)| copy.note.epoch) else {
+    let Some((newest, copy)) = foreign.max_by_key(|(_, copy)| (copy.note.epoch, copy.note.was_home)) else {
         return outdated_record(view, volume);
     };
     let host = node_name(view, &newest.node);
+    let role = if copy.note.was_home { "the home's copy" } else { "the second copy, which may lack writes," };
     Some(format!(
-        "{host} has a copy of an earlier replicated volume {name}; take it with `skep volume promote {name} {host}`, \
+        "{host} has {role} of an earlier replicated volume {name}; take it with `skep volume promote {name} {host}`, \
          or start empty with `skep volume forget {name}`"
     ))
 }

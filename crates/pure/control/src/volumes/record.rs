@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_model::node::NodeState;
 use skep_model::resource::{Resource, Stored};
-use skep_model::volume::replication::{Pair, PairPhase};
+use skep_model::volume::replication::{Pair, PairPhase, PairSide};
 use skep_model::volume::{Home, HostVolumes, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
@@ -81,12 +81,17 @@ impl Record {
         }
     }
 
-    /// Makes the second copy the home's. The new home gets its tasks once it has reported the marker of a new epoch.
+    /// Makes the second copy the home's.
     pub(super) fn swap_sides(&mut self, pair: &mut Pair) {
         let Some(second) = &mut pair.second else { return };
         std::mem::swap(&mut pair.home, second);
-        let origin = Some(Origin::SetAside(pair.home.key.clone()));
-        self.status.home = Home::Node { node: pair.home.node.clone(), epoch: self.status.next_epoch(), origin };
+        self.settle_on(&pair.home);
+    }
+
+    /// Makes a block copy's node the home. It gets its tasks once it has reported the marker of a new epoch.
+    pub(super) fn settle_on(&mut self, side: &PairSide) {
+        let origin = Some(Origin::SetAside(side.key.clone()));
+        self.status.home = Home::Node { node: side.node.clone(), epoch: self.status.next_epoch(), origin };
         self.status.replication.conversion = None;
     }
 

@@ -136,12 +136,16 @@ impl Replication {
 
     /// Gives the block copies up, since other data takes the volume's place. Their hosts set them aside.
     pub fn end(&mut self) {
-        let mut superseded = std::mem::take(&mut self.superseded);
-        if let Some(pair) = &self.pair {
-            superseded.extend(pair.replaced.iter().chain(&pair.second).map(|side| side.key.clone()));
+        if let Some(pair) = self.pair.take() {
+            self.supersede(pair.replaced.into_iter().chain(pair.second).map(|side| side.key));
         }
-        superseded.drain(..superseded.len().saturating_sub(MOST_SUPERSEDED));
+        let superseded = std::mem::take(&mut self.superseded);
         *self = Self { wish: self.wish, epoch: self.epoch, superseded, ..Self::default() };
+    }
+
+    pub fn supersede(&mut self, keys: impl IntoIterator<Item = String>) {
+        self.superseded.extend(keys);
+        self.superseded.drain(..self.superseded.len().saturating_sub(MOST_SUPERSEDED));
     }
 
     pub fn is_finishing_conversion(&self) -> bool {

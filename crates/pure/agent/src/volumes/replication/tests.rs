@@ -63,7 +63,8 @@ fn states() -> Vec<CopyState> {
 fn only_a_disconnected_home_that_is_alone_writes_without_its_peer() {
     let mut permitted = 0;
     for (role, phase) in PHASES.into_iter().flat_map(|phase| [(CopyRole::Home, phase), (CopyRole::Second, phase)]) {
-        for state in states() {
+        for mut state in states() {
+            state.note.was_home = role == CopyRole::Home;
             match next_step(KEY, &order(role, phase), &state, NOW) {
                 Some(Step::Thaw { .. } | Step::Promote { is_forced: true }) => {
                     assert_eq!(

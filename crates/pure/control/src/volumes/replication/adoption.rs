@@ -1,5 +1,5 @@
 //! Makes a pair of a block copy that the record does not have: one that a user or a conversion has chosen as the data,
-//! or one that is newer than the swarm's restored state.
+//! or one that is newer than the swarm's restored state. It also follows a copy whose host has joined again.
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
@@ -26,6 +26,35 @@ pub(super) fn follow_reports(view: &View, volume: &mut Record, now: Timestamp) {
         }
     }
     adopt_chosen(view, volume, now);
+    if let Some(mut pair) = volume.status.replication.pair.take() {
+        follow_rejoined(view, volume, &mut pair, now);
+        volume.status.replication.pair = Some(pair);
+    }
+}
+
+/// Returns the one node that has a side's copy now, if the side's own node cannot return.
+fn rejoined(view: &View, name: &str, side: &PairSide) -> Option<PairSide> {
+    if view.node(&side.node).is_some_and(|node| !node.status.has_left()) {
+        return None;
+    }
+    let copies = all_copies(view, name).map(|(other, _)| other);
+    let [twin] =
+        Vec::from_iter(copies.filter(|other| other.key == side.key && is_ready(view, &other.node))).try_into().ok()?;
+    Some(twin)
+}
+
+/// A host that has left and joined again is another node. Its copy counts as after a boot.
+fn follow_rejoined(view: &View, volume: &mut Record, pair: &mut Pair, now: Timestamp) {
+    if let Some(home) = rejoined(view, &volume.name, &pair.home) {
+        pair.home = home;
+        volume.settle_on(&pair.home);
+    } else if let Some(second) = pair.second.as_ref().and_then(|second| rejoined(view, &volume.name, second)) {
+        pair.second = Some(second);
+    } else {
+        return;
+    }
+    let phase = if pair.link.is_some() { PairPhase::Separating { was_in_sync: false } } else { pair.phase };
+    volume.enter_phase(pair, phase, now);
 }
 
 fn skip_epochs(volume: &mut Record) {

@@ -130,7 +130,7 @@ fn switch(view: &View, volume: &mut Record, home: NodeId, key: String, now: Time
     let status = &mut volume.status;
     let (standby, is_provisional) = (status.standby.take(), status.is_provisional);
     let old_form = status.data_as_spent(&volume.spec, now);
-    status.replication.superseded.extend(old_form.iter().map(|copy| copy.key.clone()));
+    status.replication.supersede(old_form.iter().map(|copy| copy.key.clone()));
     status.spent.extend(old_form);
     status.settle(home, Origin::SetAside(key));
     (status.standby, status.is_provisional, status.moved_at) = (standby, is_provisional, Some(now));

@@ -20,7 +20,7 @@ use super::arbiter::{self, Choice, Evidence};
 use super::{links, seconds};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
-use crate::volumes::pairs::answer_of;
+use crate::volumes::pairs::{all_copies, answer_of};
 use crate::volumes::record::{Record, Records, is_ready};
 use crate::volumes::uses::Group;
 
@@ -239,7 +239,11 @@ impl<'a> Scene<'a> {
             return;
         }
         self.pair.failed_joins = 0;
-        for PairSide { node, key } in std::mem::take(&mut self.pair.replaced) {
+        let mut replaced = std::mem::take(&mut self.pair.replaced);
+        // A host that has joined again has its copy under another node's id.
+        let copies = all_copies(self.view, &self.volume.name).map(|(side, _)| side);
+        replaced.extend(Vec::from_iter(copies.filter(|side| replaced.iter().any(|old| old.key == side.key))));
+        for PairSide { node, key } in replaced {
             self.volume.status.discard(node, key);
         }
         self.enter(PairPhase::InSync);

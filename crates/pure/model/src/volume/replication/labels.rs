@@ -84,7 +84,8 @@ impl Asked {
     /// Returns the wish that counts after this request, if `earlier` did before.
     pub fn after(self, earlier: Option<CopiesWish>) -> Option<CopiesWish> {
         match self {
-            Self::Nothing => earlier,
+            // No task waits because of a label that is gone.
+            Self::Nothing => earlier.map(|wish| CopiesWish { needs_both: false, ..wish }),
             Self::OneCopy => None,
             Self::TwoCopies(wish) => Some(wish),
         }
@@ -183,7 +184,7 @@ mod tests {
     #[test]
     fn only_a_label_ends_the_replication() {
         let wish = CopiesWish::default();
-        assert_eq!(Asked::Nothing.after(Some(wish)), Some(wish));
+        assert_eq!(Asked::Nothing.after(Some(CopiesWish { needs_both: true, ..wish })), Some(wish));
         assert_eq!(Asked::Nothing.or_more(Asked::OneCopy).after(Some(wish)), None);
         assert_eq!(Asked::OneCopy.or_more(Asked::TwoCopies(wish)).after(None), Some(wish));
     }

@@ -36,6 +36,8 @@ pub struct CopyNote {
     pub id: VolumeId,
     /// Epoch of the last order that it has followed.
     pub epoch: u64,
+    /// True if that order was for the home.
+    pub was_home: bool,
     /// The value of `epoch` when the data was last given to the kernel.
     pub attached_in: u64,
     /// Epoch of the last link for which it has tried to connect.

@@ -13,6 +13,7 @@ fn block_copy(disk: DiskState, link: PeerLink) -> BlockCopy {
         name: "data".into(),
         id: VolumeId::from_bits(1),
         epoch: 5,
+        was_home: false,
         attached_in: 2,
         connected_in: 4,
         content: CopyContent::Data,
