@@ -106,7 +106,7 @@ fn a_second_whose_disk_had_failed_waits_for_the_home_and_says_why() {
     let mut world = return_of_a_disk(false);
     assert!(!world.all_hosts().into_iter().any(|host| runs_on(&world, host)));
     let view = world.log.view(MANAGER);
-    let reasons = Vec::from_iter(view.tasks().map(|task| &task.status.error));
+    let reasons = Vec::from_iter(view.tasks().filter_map(|task| skep_control::volumes::obstacle(&view, task)));
     assert!(reasons.iter().any(|reason| reason.contains("may lack writes")), "{reasons:?}");
     settle(&mut world);
 }

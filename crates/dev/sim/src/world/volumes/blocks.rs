@@ -1,41 +1,25 @@
 //! The block copies of replicated volumes (ADR 0054), and the hosts' kernels, which go on without a daemon.
 //!
-//! `drbd` and `generations` model the kernel's module. `steps` takes the steps that `skep_agent` decides, and
+//! `disk::drbd` models the kernel's module. `steps` takes the steps that `skep_agent` decides, and
 //! `conversions` copies the files. An offered copy has a mount point among the host's volumes, which shows its writes.
 
 mod conversions;
-mod drbd;
-mod generations;
+
 mod steps;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use skep_model::volume::replication::{CopyNote, DiskState};
+use skep_model::volume::replication::DiskState;
 
-use self::drbd::{Drbd, Wire, Written};
 pub(super) use self::steps::{BlockDue, BlockKeeper};
-use super::{CopyEvent, Folder, Mounter, Stage};
+use super::disk::drbd::{Drbd, Wire, Written};
+use super::disk::{Block, InFlight};
+use super::{CopyEvent, Mounter, Stage};
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::{Event, World};
-
-/// One copy on a host's disk.
-pub(super) struct Block {
-    note: CopyNote,
-    drbd: Drbd,
-    is_mounted: bool,
-    /// The write that a container waits for.
-    in_flight: Option<InFlight>,
-}
-
-#[derive(Clone)]
-struct InFlight {
-    write: u64,
-    writer: Mounter,
-    since: Duration,
-}
 
 /// The circumstances of all copies in a world.
 #[derive(Default)]
@@ -52,12 +36,6 @@ pub(crate) struct Blocks {
     /// With these two flaws, tests show that the invariants find a loss.
     pub(crate) thaws_losers: bool,
     pub(crate) hides_reattachments: bool,
-}
-
-impl Block {
-    pub(super) fn data_of(&self, name: &str) -> Option<&Folder> {
-        (self.note.name == name).then_some(&self.drbd.data)
-    }
 }
 
 impl World {
@@ -145,22 +123,20 @@ impl World {
         if !block.is_mounted {
             return self.violated(format!("{} writes to a mount point without its file system", writer.name));
         }
-        block.in_flight.get_or_insert_with(|| InFlight { write, writer: writer.clone(), since });
+        block.in_flight.get_or_insert_with(|| InFlight { write, task: writer.id.clone(), since });
         self.advance_write(writer.host, key);
     }
 
     fn advance_write(&mut self, host: HostId, key: &str) {
         let Some(block) = self.block(host, key) else { return };
-        let Some(InFlight { write, writer, since }) = block.in_flight.clone() else { return };
+        let Some(InFlight { write, task, since }) = block.in_flight.clone() else { return };
         let name = &block.note.name.clone();
         self.volumes.blocks.longest_stall = self.volumes.blocks.longest_stall.max(self.now - since);
         let written = self.on_wire(host, key, |drbd, wire| drbd.write(write, wire));
         let Some(block) = self.block(host, key).filter(|_| written != Some(Written::Waiting)) else { return };
         block.in_flight = None;
-        let is_awaited = self.writers(host, name).any(|running| running.id == writer.id);
-        if written == Some(Written::Failed) || !is_awaited {
-            return;
-        }
+        let writer = self.writers(host, name).find(|running| running.id == task).cloned();
+        let Some(writer) = writer.filter(|_| written != Some(Written::Failed)) else { return };
         self.volumes.blocks.acknowledged += 1;
         self.acknowledge(name, &writer, write);
         if let (Some(Written::Alone), Some(view)) = (written, &self.volumes.newest_view()) {

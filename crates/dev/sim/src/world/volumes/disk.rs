@@ -1,12 +1,16 @@
 //! A host's named volumes. Every change is atomic and durable, and the disk survives leaving the swarm.
 
+pub(super) mod drbd;
+mod generations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::Timestamp;
+use skep_model::volume::replication::CopyNote;
 use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy, StandbyCopy};
+use skep_model::{TaskId, Timestamp};
 
-use super::blocks::Block;
+use self::drbd::Drbd;
 
 /// Content of a copy: the numbers of its writes. No number is used twice in a world.
 pub(crate) type Writes = BTreeSet<u64>;
@@ -63,6 +67,22 @@ impl StandbyFolder {
         let (marker, moment) = (self.folder.marker.clone()?, self.whole.as_ref().map(|(_, moment)| *moment));
         Some(StandbyCopy { marker, moment, bytes: None, done_bytes: None, pause: None, problem: None })
     }
+}
+
+/// One copy of a replicated volume.
+pub(super) struct Block {
+    pub(super) note: CopyNote,
+    pub(super) drbd: Drbd,
+    pub(super) is_mounted: bool,
+    /// The write that a container waits for.
+    pub(super) in_flight: Option<InFlight>,
+}
+
+#[derive(Clone)]
+pub(super) struct InFlight {
+    pub(super) write: u64,
+    pub(super) task: TaskId,
+    pub(super) since: Duration,
 }
 
 struct SetAside {
@@ -124,7 +144,7 @@ impl VolumeDisk {
         let set_aside = self.set_aside.values().filter(move |copy| copy.name == name).map(|copy| &copy.folder);
         let standby = self.standbys.get(name).map(|standby| &standby.folder);
         let folder = self.volumes.get(name).filter(|folder| folder.block_key.is_none());
-        let blocks = self.blocks.values().filter_map(move |block| block.data_of(name));
+        let blocks = self.blocks.values().filter(move |block| block.note.name == name).map(|block| &block.drbd.data);
         folder.into_iter().chain(self.hidden.get(name)).chain(set_aside).chain(standby).chain(blocks)
     }
 

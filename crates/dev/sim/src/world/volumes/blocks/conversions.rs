@@ -7,7 +7,7 @@ use skep_model::volume::replication::CopyContent;
 use skep_model::volume::{Arrival, ArrivalState, Marker};
 
 use super::BlockDue;
-use super::drbd::Drbd;
+use crate::world::volumes::disk::drbd::Drbd;
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::World;

@@ -10,8 +10,8 @@ use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_st
 use skep_model::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
 use skep_model::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
 
-use super::Block;
-use super::drbd::{Done, Drbd, Wire};
+use crate::world::volumes::disk::Block;
+use crate::world::volumes::disk::drbd::{Done, Drbd, Wire};
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::World;

@@ -8,19 +8,19 @@ use skep_model::volume::replication::{DiskState, DrbdDevice, LinkOrder, PeerLink
 
 use super::generations::{Generations, Kinship};
 use crate::dice::Dice;
-use crate::world::volumes::{Folder, Writes};
+use super::{Folder, Writes};
 
 /// A resync copies this much in each tick of its target.
 const RESYNC_BYTES: u64 = 64 << 20;
 
-pub(super) type Done = Result<(), &'static str>;
+pub(crate) type Done = Result<(), &'static str>;
 
 /// A copy's files, and the kernel's device on them.
-pub(super) struct Drbd {
-    pub(super) data: Folder,
-    pub(super) file_bytes: u64,
+pub(crate) struct Drbd {
+    pub(crate) data: Folder,
+    pub(crate) file_bytes: u64,
     /// The kernel notices a broken disk only when it next uses it.
-    pub(super) is_disk_broken: bool,
+    pub(crate) is_disk_broken: bool,
     metadata: Metadata,
     /// The rest is lost with the power.
     device: Device,
@@ -60,7 +60,7 @@ struct Session {
 }
 
 /// The other end of a link.
-pub(super) enum Wire<'a> {
+pub(crate) enum Wire<'a> {
     Silent,
     /// The host answers, and has no device with this link.
     Refused,
@@ -69,7 +69,7 @@ pub(super) enum Wire<'a> {
 
 /// The state of a synced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Written {
+pub(crate) enum Written {
     Waiting,
     Failed,
     OnBoth,
@@ -78,12 +78,12 @@ pub(super) enum Written {
 }
 
 impl Drbd {
-    pub(super) fn new(data: Folder, bytes: u64, dice: Dice) -> Self {
+    pub(crate) fn new(data: Folder, bytes: u64, dice: Dice) -> Self {
         let metadata = Metadata { bytes, missing_bytes: bytes, ..Metadata::default() };
         Self { data, file_bytes: bytes, is_disk_broken: false, metadata, device: Device::default(), dice }
     }
 
-    pub(super) fn state(&self) -> Option<DrbdDevice> {
+    pub(crate) fn state(&self) -> Option<DrbdDevice> {
         let Device { disk, is_primary, is_frozen, session, .. } = self.device;
         let link = match session {
             Some(Session { peer_disk, is_peer_primary, .. }) => {
@@ -95,11 +95,11 @@ impl Drbd {
         Some(DrbdDevice { is_primary, is_frozen, disk: disk?, link, bytes: self.metadata.bytes })
     }
 
-    pub(super) fn link(&self) -> Option<&LinkOrder> {
+    pub(crate) fn link(&self) -> Option<&LinkOrder> {
         self.device.link.as_ref()
     }
 
-    pub(super) fn disk(&self) -> DiskState {
+    pub(crate) fn disk(&self) -> DiskState {
         self.device.disk.unwrap_or(DiskState::Failed)
     }
 
@@ -111,7 +111,7 @@ impl Drbd {
         self.disk() != DiskState::Failed
     }
 
-    pub(super) fn attach(&mut self) -> Done {
+    pub(crate) fn attach(&mut self) -> Done {
         if self.is_disk_broken {
             return Err("input/output error");
         }
@@ -125,24 +125,24 @@ impl Drbd {
         Ok(())
     }
 
-    pub(super) fn detach(&mut self) {
+    pub(crate) fn detach(&mut self) {
         self.device.disk = self.device.disk.and(Some(DiskState::Failed));
     }
 
-    pub(super) fn remove_device(&mut self) {
+    pub(crate) fn remove_device(&mut self) {
         self.device = Device::default();
     }
 
-    pub(super) fn connect(&mut self, link: LinkOrder, gives_way: bool) {
+    pub(crate) fn connect(&mut self, link: LinkOrder, gives_way: bool) {
         (self.device.link, self.device.gives_way) = (Some(link), gives_way);
     }
 
-    pub(super) fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.device.link = None;
         self.lose_peer();
     }
 
-    pub(super) fn promote(&mut self, is_forced: bool, wire: Wire<'_>) -> Done {
+    pub(crate) fn promote(&mut self, is_forced: bool, wire: Wire<'_>) -> Done {
         if !self.use_disk() {
             return Err("need access to UpToDate data");
         }
@@ -162,20 +162,20 @@ impl Drbd {
         Ok(())
     }
 
-    pub(super) fn demote(&mut self) {
+    pub(crate) fn demote(&mut self) {
         self.device.is_primary = false;
         if self.use_disk() {
             self.metadata.is_primary = false;
         }
     }
 
-    pub(super) fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         if std::mem::take(&mut self.device.is_frozen) {
             self.track_changes();
         }
     }
 
-    pub(super) fn resize(&mut self, is_alone: bool, wire: Wire<'_>) -> Done {
+    pub(crate) fn resize(&mut self, is_alone: bool, wire: Wire<'_>) -> Done {
         if !is_alone {
             let peer = self.peer(wire).filter(|peer| peer.file_bytes >= self.file_bytes);
             peer.ok_or("the peer has not grown")?.metadata.bytes = self.file_bytes;
@@ -204,7 +204,7 @@ impl Drbd {
     }
 
     /// Lets a moment pass.
-    pub(super) fn tick(&mut self, wire: Wire<'_>, now: Duration) {
+    pub(crate) fn tick(&mut self, wire: Wire<'_>, now: Duration) {
         match (self.device.session, wire) {
             (None, Wire::Open(peer)) if peer.device.session.is_none() && self.dice.percent(20) => self.meet(peer, now),
             (None, _) => {}
@@ -315,12 +315,12 @@ impl Drbd {
     }
 
     /// Whether the file system's calls hang.
-    pub(super) fn is_stalled(&self, wire: Wire<'_>) -> bool {
+    pub(crate) fn is_stalled(&self, wire: Wire<'_>) -> bool {
         self.device.is_frozen || (self.device.session.is_some() && self.peer(wire).is_none())
     }
 
     /// A primary without a disk reads from its peer.
-    pub(super) fn read(&mut self, wire: Wire<'_>) -> Result<Writes, &'static str> {
+    pub(crate) fn read(&mut self, wire: Wire<'_>) -> Result<Writes, &'static str> {
         if !self.device.is_primary {
             return Err("wrong medium type");
         }
@@ -330,7 +330,7 @@ impl Drbd {
     }
 
     /// Takes a write as far as it can go. One that has reached the local disk completes even after a detach.
-    pub(super) fn write(&mut self, write: u64, wire: Wire<'_>) -> Written {
+    pub(crate) fn write(&mut self, write: u64, wire: Wire<'_>) -> Written {
         if self.device.is_frozen {
             return Written::Waiting;
         }
