@@ -47,8 +47,9 @@ pub(super) fn successor(
     }
     if pair.failed_joins >= MOST_FAILED_JOINS {
         // DRBD refuses a peer whose generations it no longer knows, so the same node may do with a new copy.
-        let is_new_already = !pair.replaced.is_empty();
-        return best().or_else(|| (!is_new_already && node.status.state == NodeState::Ready).then(|| node.id.clone()));
+        // A copy that is new already gets more attempts, since the fault is more likely in the network.
+        let is_hopeless = pair.replaced.is_empty() || pair.failed_joins >= 2 * MOST_FAILED_JOINS;
+        return best().or_else(|| (is_hopeless && node.status.state == NodeState::Ready).then(|| node.id.clone()));
     }
     let is_away = view.is_node_lost(&node.id)
         || host_problem(view, &volume.name, second).is_some()
