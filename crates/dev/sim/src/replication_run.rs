@@ -14,7 +14,7 @@ use skep_model::volume::replication::{Pair, PairPhase};
 
 use crate::HostId;
 use crate::dice::Dice;
-use crate::log::Crash;
+use crate::log::{Crash, Disk};
 use crate::node_ids::host_of;
 use crate::run::{Options, Outcome, settle_within};
 use crate::trace::Detail;
@@ -129,27 +129,44 @@ fn lose_for_good(world: &mut World, host: HostId) {
     });
 }
 
-fn storm(world: &mut World, database: &ServiceSpec, has_backups: bool, dice: &mut Dice) {
+fn storm(world: &mut World, database: &ServiceSpec, replaces_data: bool, dice: &mut Dice) {
     world.calm = false;
     let end = world.now + dice.millis(30_000, 90_000);
-    let longest_gap = dice.millis(1_000, 8_000);
+    let longest_gap = dice.millis(2_000, 8_000);
     while world.now < end && world.violation.is_none() {
         match dice.below(10) {
             0..3 => act_as_user(world, database, dice),
             3..7 => strike(world, dice),
-            _ => {
-                world.fault(Fault::Heal);
-                world.all_hosts().into_iter().for_each(|host| world.mend_volumes(host));
-            }
+            _ => mend(world),
         }
-        let view = world.volumes.newest_view().filter(|_| has_backups && dice.percent(50));
-        if let Some(wish) = view.and_then(|view| world.any_backup_wish(&view)) {
-            world.ask_leader(wish);
+        if replaces_data {
+            replace_data(world, database, dice);
         }
         // Some faults strike before anybody has noticed the last.
         let gap = if dice.percent(25) { SECOND / 2 } else { longest_gap };
         world.run_for(dice.between(Duration::ZERO, gap));
     }
+}
+
+fn mend(world: &mut World) {
+    world.fault(Fault::Heal);
+    for host in world.all_hosts() {
+        world.mend_volumes(host);
+        if world.hosts[host.0].disk != Disk::Fine {
+            world.fault(Fault::Disk { host, disk: Disk::Fine });
+        }
+    }
+}
+
+/// Most of these requests are refused, because the volume is well.
+fn replace_data(world: &mut World, database: &ServiceSpec, dice: &mut Dice) {
+    let Some(name) = dice.pick(&database.task.container.mounts).map(|mount| mount.source.clone()) else { return };
+    let wish = match dice.below(10) {
+        0..5 => world.volumes.newest_view().and_then(|view| world.any_backup_wish(&view)),
+        5 => Some(Wish::Volume { name, action: VolumeAction::Undo }),
+        _ => dice.pick(&holders(world)).map(|host| Wish::Volume { name, action: VolumeAction::Promote(*host) }),
+    };
+    wish.into_iter().for_each(|wish| world.ask_leader(wish));
 }
 
 fn act_as_user(world: &mut World, database: &ServiceSpec, dice: &mut Dice) {

@@ -1,7 +1,11 @@
+use skep_model::resource::Resource;
+use skep_store::Batch;
+
 use super::*;
 use crate::LogKind;
 
 const MANAGER: HostId = HostId(0);
+const VOLUME: &str = "local-data";
 
 fn every(seeds: impl IntoIterator<Item = u64>, log: LogKind) {
     let model = if log == LogKind::Model { " --model" } else { "" };
@@ -177,4 +181,65 @@ fn a_volume_follows_its_companion_away_from_a_failed_disk() {
         assert!(await_task_on(&mut world, to) <= 10 * SECOND);
         settle(&mut world);
     }
+}
+
+#[test]
+fn a_user_promotes_the_copy_that_waits() {
+    let mut world = return_of_a_disk(false);
+    let second = holders(&world)[1];
+    world.ask_leader(Wish::Volume { name: VOLUME.to_owned(), action: VolumeAction::Promote(second) });
+    await_task_on(&mut world, second);
+    settle(&mut world);
+}
+
+#[test]
+fn undo_brings_a_removed_volume_back_with_two_copies() {
+    let (mut world, home, _) = in_sync();
+    let data = pairs(&world).remove(0).home;
+    world.ask_leader(Wish::Remove { name: SERVICE.to_owned() });
+    settle(&mut world);
+    world.remove_any_volume(home);
+    settle(&mut world);
+    assert_eq!(pairs(&world), []);
+    world.ask_leader(Wish::Volume { name: VOLUME.to_owned(), action: VolumeAction::Undo });
+    settle(&mut world);
+    assert_eq!(pairs(&world).pop().map(|pair| pair.home), Some(data));
+}
+
+#[test]
+fn a_record_from_before_a_takeover_loses_no_write() {
+    let (mut world, home, second) = in_sync();
+    let backup = world.log.view(MANAGER);
+    let record = backup.get::<Volume>(VOLUME).unwrap();
+    world.fault(Fault::Isolate { host: home });
+    await_task_on(&mut world, second);
+    world.run_for(2 * SECOND);
+    let change = world.log.view(MANAGER).put(Resource::with_status(VOLUME, record.spec.clone(), record.status.clone()));
+    world.log.propose(MANAGER, None, Batch::new(world.hosts[MANAGER.0].clock(world.now), vec![change]));
+    settle(&mut world);
+    assert!(runs_on(&world, second));
+    assert_eq!(pairs(&world)[0].takeover, None, "the old record was not stored");
+}
+
+#[test]
+fn a_new_copy_that_does_not_connect_either_is_made_anew() {
+    let (mut world, _, second) = in_sync_in(swarm(1, 1, 2), &["data"], &[]);
+    world.ask_leader(Wish::Remove { name: SERVICE.to_owned() });
+    world.volumes.blocks.firewalled.insert(second);
+    for _ in 0..2 {
+        let refused = pairs(&world).remove(0).second;
+        wait_until(&mut world, "the copy is made anew", |world| pairs(world)[0].second != refused);
+    }
+    settle(&mut world);
+}
+
+#[test]
+fn a_home_without_room_to_grow_still_gets_its_second_copy_back() {
+    let (mut world, home, second) = in_sync();
+    world.fault(Fault::NoRoom { host: home });
+    world.ask_leader(Wish::Label { name: SERVICE.to_owned(), label: SIZE_LABEL, value: Some("3G") });
+    world.fault(Fault::Crash { host: second, how: Crash::Power, back_after: 10 * SECOND });
+    world.run_for(20 * SECOND);
+    assert_eq!(pairs(&world)[0].phase, PairPhase::InSync);
+    settle(&mut world);
 }

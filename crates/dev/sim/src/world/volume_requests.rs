@@ -17,6 +17,7 @@ pub(crate) enum VolumeAction {
     Promote(HostId),
     PromoteStandby,
     Forget,
+    Undo,
 }
 
 impl VolumeAction {
@@ -28,10 +29,13 @@ impl VolumeAction {
             Self::Promote(host) => Intent::PromoteVolume { name, node: node(host)?, copy: None },
             Self::PromoteStandby => Intent::PromoteVolume { name, node: String::new(), copy: None },
             Self::Forget => Intent::ForgetVolume { name },
+            Self::Undo => Intent::UndoVolume { name, copy: None },
         };
         let mut batch = admit(view, &Caller::OWNER, &intent, &Facts { now, ..Facts::default() }).ok()?.batch;
         for change in &mut batch.changes {
-            if let (Self::Promote(_) | Self::PromoteStandby | Self::Forget, Change::Put(resource)) = (self, change) {
+            if let (Self::Promote(_) | Self::PromoteStandby | Self::Forget | Self::Undo, Change::Put(resource)) =
+                (self, change)
+            {
                 label_choice(view, resource, number)?;
             }
         }
@@ -44,6 +48,7 @@ impl VolumeAction {
             Self::Promote(host) => format!("promote the copy of {name} on {host}"),
             Self::PromoteStandby => format!("promote the standby of {name}"),
             Self::Forget => format!("forget {name}"),
+            Self::Undo => format!("undo the last replacement of {name}"),
         }
     }
 }

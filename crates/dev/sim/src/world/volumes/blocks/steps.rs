@@ -3,6 +3,7 @@
 //! The note before a step, its effect and the note after it are three events, and the daemon can die between them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_st
 use skep_model::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
 use skep_model::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
 
-use crate::world::volumes::disk::Block;
-use crate::world::volumes::disk::drbd::{Done, Drbd, Wire};
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::World;
+use crate::world::volumes::disk::Block;
+use crate::world::volumes::disk::drbd::{Done, Drbd, Wire};
 use crate::world::volumes::link::POLL;
 use crate::world::volumes::{Folder, Stage, VolumeDue};
 
@@ -147,10 +148,23 @@ impl World {
         } else {
             keeper.is_in_a_step = true;
         }
-        if let Some(block) = self.block(host, &key) {
-            step.note_before(&mut block.note);
+        let due = match self.store_note(host, &key, |note| step.note_before(note)) {
+            Ok(()) => BlockDue::Effect(step),
+            failed => BlockDue::End(step, failed),
+        };
+        self.go_on_with_step(host, key, due);
+    }
+
+    /// The note is on the same disk as the data.
+    fn store_note(&mut self, host: HostId, key: &str, change: impl FnOnce(&mut CopyNote)) -> Done {
+        let Some(block) = self.block(host, key) else { return Ok(()) };
+        let mut note = block.note.clone();
+        change(&mut note);
+        if note != block.note && block.drbd.is_disk_broken {
+            return Err("input/output error");
         }
-        self.go_on_with_step(host, key, BlockDue::Effect(step));
+        block.note = note;
+        Ok(())
     }
 
     fn go_on_with_step(&mut self, host: HostId, key: String, due: BlockDue) {
@@ -177,6 +191,7 @@ impl World {
     }
 
     fn end_block_step(&mut self, host: HostId, key: String, step: Step, done: Done) {
+        let done = done.and_then(|()| self.store_note(host, &key, |note| step.note_after(note)));
         let at = self.now;
         let keeper = self.block_keeper(host);
         if step.uses_files() {
@@ -184,13 +199,13 @@ impl World {
         } else {
             keeper.is_in_a_step = false;
         }
-        keeper.failures.remove(&key);
+        if keeper.failures.get(&key).is_some_and(|last| discriminant(&last.step) == discriminant(&step)) {
+            keeper.failures.remove(&key);
+        }
         keeper.devices.remove(&key);
         if let Err(reason) = done {
             keeper.failures.insert(key, Failure { step, reason, at });
             self.plan_volumes(host, RETRY, VolumeDue::Keep);
-        } else if let Some(block) = self.block(host, &key) {
-            step.note_after(&mut block.note);
         }
         self.wake_volumes(host);
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use skep_model::volume::replication::{DiskState, DrbdDevice, LinkOrder, PeerLink};
 
 use super::generations::{Generations, Kinship};
-use crate::dice::Dice;
 use super::{Folder, Writes};
+use crate::dice::Dice;
 
 /// A resync copies this much in each tick of its target.
 const RESYNC_BYTES: u64 = 64 << 20;
@@ -226,6 +226,9 @@ impl Drbd {
         let Some(session) = &mut self.device.session else { return };
         let is_news = session.peer_disk != peer.disk();
         (session.peer_disk, session.is_peer_primary) = (peer.disk(), peer.device.is_primary);
+        if is_news && self.use_disk() {
+            self.metadata.is_peer_outdated = false;
+        }
         match peer.disk() {
             DiskState::Failed if self.device.is_primary || peer.device.is_primary => self.track_changes(),
             DiskState::UpToDate if is_news && self.use_disk() => self.end_resync(),
