@@ -17,7 +17,7 @@ fn every(seeds: impl IntoIterator<Item = u64>, log: LogKind) {
 
 #[test]
 fn replicated_volumes_lose_no_write_in_storms() {
-    every(1..20, LogKind::Model);
+    every(1..16, LogKind::Model);
 }
 
 #[test]

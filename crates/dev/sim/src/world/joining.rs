@@ -52,6 +52,7 @@ impl World {
             self.container_ends(host, &task, 137);
             self.remove_container(host, &task);
         }
+        self.take_blocks_down(host);
         std::mem::take(&mut self.hosts[host.0].placed).into_keys().for_each(|key| self.watch.left(&key));
         self.tell(Detail::Story, format!("{host} leaves the swarm"));
         self.begin_chores(host);

@@ -35,7 +35,9 @@ fn check_at_rest(view: &View, volume: &Stored<'_, Volume>) -> Holds {
     if phase != wanted || replication.conversion.is_some() {
         return Err(format!("{name} is in the phase {phase:?} and not {wanted:?}: {:?}", replication.problem));
     }
-    for (key, copy) in view.all::<HostVolumes>().flat_map(|report| report.spec.block_copies_of(name)) {
+    let present = view.nodes().filter(|node| !view.is_node_lost(&node.id));
+    let reports = present.filter_map(|node| view.get::<HostVolumes>(node.id.as_str()));
+    for (key, copy) in reports.flat_map(|report| report.spec.block_copies_of(name)) {
         let is_at_rest = match replication.pair.as_ref().filter(|pair| pair.sides().any(|side| side.key == *key)) {
             Some(pair) => copy.device.is_some_and(|device| device.is_in_sync() && device.bytes >= pair.wanted_bytes),
             None => copy.note.set_aside_at.is_some() && copy.device.is_none(),

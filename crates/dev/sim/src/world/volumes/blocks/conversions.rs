@@ -7,10 +7,10 @@ use skep_model::volume::replication::CopyContent;
 use skep_model::volume::{Arrival, ArrivalState, Marker};
 
 use super::BlockDue;
-use crate::world::volumes::disk::drbd::Drbd;
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::World;
+use crate::world::volumes::disk::drbd::Drbd;
 use crate::world::volumes::{Folder, Stage, VolumeDue};
 
 struct Round {
@@ -22,7 +22,7 @@ struct Round {
 
 impl World {
     fn next_round(&self, host: HostId, key: &str) -> Option<Round> {
-        let (order, state) = self.copy_state(host, key).filter(|(order, state)| must_convert(key, order, state))?;
+        let (order, state) = self.ordered_copy(host, key).filter(|(order, state)| must_convert(key, order, state))?;
         let (name, grant) = (state.note.name, order.grant()?);
         let marker = order.marker(grant.epoch);
         let is_done = self.volumes.disks[host.0].copies(&name).any(|copy| copy.marker.as_ref() == Some(&marker));

@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_step};
+use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_step, step_to_leave};
 use skep_model::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
 use skep_model::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
 
@@ -95,31 +95,50 @@ impl World {
     }
 
     /// Returns a copy's order and its state, if a leader has sent an order.
-    pub(super) fn copy_state(&self, host: HostId, key: &str) -> Option<(&VolumeOrder, CopyState)> {
+    pub(super) fn ordered_copy(&self, host: HostId, key: &str) -> Option<(&VolumeOrder, CopyState)> {
+        let state = self.copy_state(host, key)?;
+        Some((self.volumes.order(host, &state.note.name)?, state))
+    }
+
+    fn copy_state(&self, host: HostId, key: &str) -> Option<CopyState> {
         let disk = &self.volumes.disks[host.0];
         let Block { note, drbd, is_mounted, .. } = disk.blocks.get(key)?;
-        let order = self.volumes.order(host, &note.name)?;
+
         let is_offered = disk.offered_key(&note.name).is_some_and(|offered| offered == key);
-        let offer = match order.duty {
+        let offer = match self.volumes.order(host, &note.name) {
             _ if is_offered => disk.marker(&note.name).cloned().map_or(Offer::Closed, Offer::Open),
-            Duty::Keep { epoch, .. } if disk.removed.contains(&order.marker(epoch)) => Offer::Removed,
+            Some(order @ VolumeOrder { duty: Duty::Keep { epoch, .. }, .. })
+                if disk.removed.contains(&order.marker(*epoch)) =>
+            {
+                Offer::Removed
+            }
             _ => Offer::Absent,
         };
-        let state = CopyState {
+        Some(CopyState {
             note: note.clone(),
             device: drbd.state(),
             is_mounted: *is_mounted,
             offer,
             has_users: is_offered && self.is_mounted(host, &note.name),
             is_busy: self.volumes.keepers[host.0].blocks.busy.contains(key),
-        };
-        Some((order, state))
+        })
+    }
+
+    /// Takes the copies of a host that leaves its swarm out of the kernel.
+    pub(crate) fn take_blocks_down(&mut self, host: HostId) {
+        for key in self.block_keys(host) {
+            while let Some(step) = self.copy_state(host, &key).as_ref().and_then(step_to_leave) {
+                if let Err(reason) = self.take_block_step(host, &key, &step) {
+                    return self.violated(format!("{host} cannot leave, because {step:?} fails: {reason}"));
+                }
+            }
+        }
     }
 
     fn next_block_steps(&self, host: HostId) -> BTreeMap<String, Step> {
         let (blocks, clock) = (&self.volumes.disks[host.0].blocks, self.hosts[host.0].clock(self.now));
         let of_present = blocks.keys().filter_map(|key| {
-            let (order, state) = self.copy_state(host, key)?;
+            let (order, state) = self.ordered_copy(host, key)?;
             Some((key.clone(), next_step(key, order, &state, clock)?))
         });
         let of_missing = self.volumes.keepers[host.0].orders.iter().flatten().filter_map(|(name, order)| {
