@@ -128,7 +128,11 @@ class Rig:
             host.await_daemon()
             token = self.docker("swarm", "join-token", "-q", role)
             options = ["--token", token, "--advertise-addr", host.address, "--availability", availability]
-            host.docker("swarm", "join", *options, f"{first.address}:2377")
+            try:
+                host.docker("swarm", "join", *options, f"{first.address}:2377")
+            except Failure as failure:
+                # A VM on a busy machine takes longer than the command waits.
+                require("will continue in the background" in str(failure), str(failure))
 
         for manager in self.managers[1:]:
             join(manager, "manager", "drain")
