@@ -243,3 +243,14 @@ fn a_home_without_room_to_grow_still_gets_its_second_copy_back() {
     assert_eq!(pairs(&world)[0].phase, PairPhase::InSync);
     settle(&mut world);
 }
+
+#[test]
+fn a_lone_home_that_leaves_and_joins_again_goes_on_with_its_copy() {
+    let (mut world, home, second) = in_sync_in(swarm(1, 1, 2), &["data"], &[]);
+    world.crash(second, Crash::Power);
+    assert!(writes_within(&mut world, 10 * SECOND) > 0);
+    world.leave(home);
+    assert!(!runs_on(&world, home));
+    await_task_on(&mut world, home);
+    settle(&mut world);
+}
