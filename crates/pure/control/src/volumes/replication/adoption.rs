@@ -68,6 +68,8 @@ pub(super) fn adopt_chosen(view: &View, volume: &mut Record, now: Timestamp) {
     let side = PairSide { node: node.clone(), key: key.clone() };
     let (Some(copy), None) = (copy_of(view, &side), &volume.status.replication.pair) else { return };
     volume.status.spent.retain(|spent| spent.node != side.node || spent.key != side.key);
+    // Only a label converts it to a folder, and its service may not be deployed yet.
+    volume.status.replication.wish.get_or_insert_default();
     let mut pair = Pair::alone(side, copy.note.bytes, now);
     volume.enter_phase(&mut pair, PairPhase::Alone, now);
     volume.status.replication.pair = Some(Box::new(pair));
