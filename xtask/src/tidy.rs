@@ -166,6 +166,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep",
         &[
             "skep-outbound",
+            "skep-drbd",
             "skep-installer",
             "skep-cli",
             "skep-provision",

@@ -45,7 +45,15 @@ pub(super) fn path(place: &Place) -> anyhow::Result<PathBuf> {
     anyhow::ensure!(Path::new(volume).file_name() == Some(volume.as_ref()), "{volume:?} is no name of a volume");
     Ok(match place {
         Place::Docker { root, .. } => Path::new(root).join("volumes").join(volume).join("_data"),
-        Place::Skep(_) => data_root().join("volumes").join(volume).join("_data"),
+        Place::Skep(_) => {
+            let folder = data_root().join("volumes").join(volume);
+            // The last copy is made after the teardown, which leaves only the mount point.
+            anyhow::ensure!(
+                !skep_engine::volume::is_device_folder(&folder),
+                "the volume {volume} is replicated: set its label skep.volume.copies=1, and wait until it is converted"
+            );
+            folder.join("_data")
+        }
         Place::Arriving(_) => data_root().join(STAGING).join(volume),
         // The volumes may have a disk of their own, and a rename does not leave it.
         Place::Returning { root, .. } => Path::new(root).join("volumes").join(volume).join(STAGING),

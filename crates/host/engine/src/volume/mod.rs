@@ -28,7 +28,9 @@ pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
 pub use put_back::put_back;
-pub use store::{DeviceOffer, HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
+pub use store::{
+    DeviceOffer, HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files, is_device_folder,
+};
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

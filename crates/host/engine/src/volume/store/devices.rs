@@ -23,7 +23,7 @@ use skep_os::locked;
 
 use super::copies::{check_unused, remove_if_empty};
 use super::markers::{REMOVED, read_marker, sync};
-use super::{DATA, DRIVER, Entry, IfMarked, VolumeStore, deletion, has_files, make_folder};
+use super::{DATA, DRIVER, Entry, IfMarked, VolumeStore, deletion, has_files, make_folder, read_description};
 use crate::handle::FrozenTime;
 use crate::volume::local::is_mount_point;
 use crate::volume::types::Saved;
@@ -55,6 +55,11 @@ impl Entry {
     fn has_device(&self, key: &str) -> bool {
         self.saved.device.as_deref() == Some(key)
     }
+}
+
+/// Whether a volume's directory stands for a device. It needs no daemon.
+pub fn is_device_folder(folder: &Path) -> bool {
+    read_description(folder).is_some_and(|saved| saved.device.is_some())
 }
 
 pub(super) fn name_is_taken(name: &str) -> VolumeError {

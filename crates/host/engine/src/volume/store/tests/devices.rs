@@ -114,6 +114,7 @@ async fn files_in_the_bare_mount_point_are_set_aside() {
     let scene = Scene::offered().await;
     scene.store.unmount_device(KEY).unwrap();
     assert!(!scene.device.exists());
+    assert!(crate::volume::is_device_folder(scene.data.parent().unwrap()));
     fs::write(scene.data.join("stray"), "stray").unwrap();
     scene.store.withdraw_device("db", KEY).unwrap();
     let (key, _) = scene.survey().set_aside.pop_first().unwrap();
