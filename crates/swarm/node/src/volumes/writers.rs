@@ -63,7 +63,7 @@ impl Writer {
     fn refusal(&self, name: &str, waited: Duration, is_conversion: bool) -> String {
         let (shown, seconds) = (&self.shown, waited.as_secs());
         match self.kind {
-            _ if is_conversion => format!("{shown} still writes to the volume {name}; stop it for the conversion"),
+            _ if is_conversion => format!("{shown} still uses the volume {name}; stop it for the conversion"),
             Kind::Movable | Kind::Stopping => format!(
                 "{shown} still writes to the volume {name} after {seconds} s, although it should stop; kill it, and \
                  move the volume again"
@@ -88,7 +88,11 @@ pub(super) async fn await_end(
     let is_conversion = FreshOrders(assignments.clone()).of(name).is_some_and(|order| order.replication.copy.is_some());
     let mut changes = engine.volumes().changes();
     loop {
-        let ids = engine.volumes().writers(name);
+        let mut ids = engine.volumes().writers(name);
+        if is_conversion {
+            // The new form cannot take the volume's place under a container that only reads, either.
+            ids.extend(engine.volumes().mounters(name).into_iter().filter(|id| engine.inspect(id).is_ok()));
+        }
         let first_due = {
             let set = assignments.borrow().as_ref().map(|assignments| assignments.set.clone());
             let writers = ids.iter().map(|id| Writer::of(id, engine, grant, set.as_deref()));

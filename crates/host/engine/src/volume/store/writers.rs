@@ -21,6 +21,11 @@ impl VolumeStore {
         self.volumes().get(name).map(|entry| entry.writers.iter().cloned().collect()).unwrap_or_default()
     }
 
+    /// Like [`Self::writers`], with those that only read.
+    pub fn mounters(&self, name: &str) -> Vec<String> {
+        self.volumes().get(name).map(|entry| entry.mounts.keys().cloned().collect()).unwrap_or_default()
+    }
+
     pub(crate) fn gate(&self) -> &Gate {
         &self.inner.gate
     }
