@@ -136,7 +136,7 @@ pub enum ValueSource {
     Labels(Option<String>),
     Annotations(Option<String>),
     Token,
-    /// A token for this audience. The API does not accept it.
+    /// A token for this audience. The API accepts it only if that is its own.
     TokenFor(String),
 }
 

@@ -52,7 +52,11 @@ fn written(view: &View, spec: &ServiceSpec) -> Vec<Written> {
     };
     let requests = |service: &Service| {
         let mounts = (1..=slots).flat_map(|slot| mounts::of_slot(service, slot));
-        BTreeMap::from_iter(mounts.filter(|mount| mount.is_written && !mount.is_common).map(|mount| {
+        BTreeMap::from_iter(mounts.filter(|mount| mount.is_written && !mount.is_common).map(|mut mount| {
+            // The class of a claim goes before its workload's annotations.
+            mount
+                .labels
+                .extend(view.get::<VolumeClaim>(&mount.name).into_iter().flat_map(|claim| claim.spec.labels.clone()));
             let asked = Asked::of(&mount.labels, &service.spec.labels).unwrap_or(Asked::Nothing);
             (mount.name, (mount.folder, asked))
         }))
