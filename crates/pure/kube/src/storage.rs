@@ -15,6 +15,7 @@ mod volumes;
 
 pub(crate) use self::claims::Claims;
 pub(crate) use self::classes::StorageClasses;
+pub(crate) use self::copies::warn_of_mixed_copies;
 pub(crate) use self::drain::{is_leaving, leaves_with_its_data, stopped_by_eviction};
 pub(crate) use self::mounts::{are_for_many, claim_mount, nfs_mount, template_mount};
 pub(crate) use self::sets::{CLAIM_FIELDS, reconcile_claims, release_claims, sets_without_claims};

@@ -387,5 +387,11 @@ fn a_class_with_copies_replicates_its_claims_which_grow_and_never_shrink() {
         assert_eq!(refusals, [None, Some(422), Some(422)]);
         cluster.settle();
         assert_eq!(wish(&cluster), Some(CopiesWish { bytes: Some(3 << 30), needs_both }));
+
+        let mut mixed = set(0, "storageClassName: skep-replicated", "");
+        mixed["metadata"]["name"] = "mixed".into();
+        mixed["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().push(claim("logs", ""));
+        start(&mut cluster, &mixed);
+        assert!(cluster.warnings.concat().contains("logs has one copy"));
     }
 }

@@ -9,6 +9,7 @@ use skep_model::kubernetes::ObjectName;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::volume::mounts::REPLICAS_LABEL;
+use skep_model::volume::replication::labels::COPIES_LABEL;
 use skep_model::workload::{PodCount, Remains, RolloutStrategy, Workload, WorkloadRules};
 use skep_model::{STACK_LABEL, labels};
 use skep_store::View;
@@ -87,6 +88,9 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -
             return Err(write.invalid(format!("metadata.annotations[{key}]"), why));
         }
         spec.labels.insert(key, value);
+    }
+    if !spec.labels.contains_key(COPIES_LABEL) {
+        storage::warn_of_mixed_copies(write, &shape.template["spec"], claims);
     }
     Ok(spec)
 }
