@@ -17,9 +17,9 @@ use crate::{meta, namespaces};
 const MAX_DEFINITIONS: usize = 500;
 /// Number of unchecked rules that the warnings name.
 const MAX_NAMED_RULES: usize = 20;
-/// The built-in kinds of these groups show a definition. Istio's do not: its chart `base` has them as templates, and
-/// Helm installs no template whose object exists.
-const DEFINED_GROUPS: [&str; 4] = ["cert-manager.io", "gateway.networking.k8s.io", "traefik.containo.us", "traefik.io"];
+/// The built-in kinds of this group show a definition. The other groups have charts with theirs as templates, and Helm
+/// installs no template whose object exists.
+const DEFINED_GROUP: &str = "cert-manager.io";
 
 pub(crate) struct Definitions;
 pub(crate) struct Objects;
@@ -103,7 +103,7 @@ impl Kind for Definitions {
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
         let mut kinds = BTreeMap::<_, Vec<_>>::new();
-        for resource in catalog::ALL.iter().filter(|resource| DEFINED_GROUPS.contains(&resource.group)) {
+        for resource in catalog::ALL.iter().filter(|resource| resource.group == DEFINED_GROUP) {
             let name = format!("{}.{}", resource.plural, resource.group);
             if resource.refusal.is_none() && scope.has("", &name) {
                 kinds.entry(name).or_default().push(resource);
