@@ -171,6 +171,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-cli",
             "skep-provision",
             "skep-mirror",
+            "skep-drbd",
             "skep-telemetry",
             "skep-model",
             "skep-agent",
