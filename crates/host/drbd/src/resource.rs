@@ -9,6 +9,9 @@ use crate::error::{Error, Result};
 use crate::programs::{DRBDMETA, DRBDSETUP, MODPROBE, Queue};
 use crate::{helper, loops, status};
 
+/// Fencing is an option of the disk, and ends when that fails. This freezes a home that then loses its peer too, or
+/// whose peer is behind: a write that has reached only the failed disk must not complete.
+const RESOURCE_OPTIONS: &str = "--on-no-data-accessible=suspend-io";
 const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach";
 /// A resync keeps little data in flight, and slows down to the lowest rate while the application uses the disk.
 const RESYNC_OPTIONS: &str =
@@ -42,7 +45,7 @@ impl Resource<'_> {
         helper::install(self.helper)?;
         let (data, meta) = (loops::bind(data)?, loops::bind(meta)?);
         self.queue.run(DRBDMETA, &format!("--force - v08 {} flex-external apply-al", meta.path), &[])?;
-        self.set_up(&format!("new-resource {name}"))?;
+        self.set_up(&format!("new-resource {name} {RESOURCE_OPTIONS}"))?;
         self.set_up(&format!("new-minor {name} {minor} 0"))?;
         self.set_up(&format!("attach {minor} {} {} flexible {DISK_OPTIONS} {RESYNC_OPTIONS}", data.path, meta.path))
     }
