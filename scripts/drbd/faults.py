@@ -120,17 +120,23 @@ def unseen_disk(db: Database) -> None:
     expect_waiting(db, home)
 
 
+def freezes(vm: Vm) -> int:
+    return vm.sh("dmesg").count("susp( 0 -> 1 )")
+
+
 def home_disk(db: Database) -> None:
     """The home's disk fails, and the second host goes on."""
     home, second = db.start()
+    before = freezes(home)
     time_fault(db, lambda: home.sh("/rig/disk fail"), second)
+    require(freezes(home) > before, "the home did not freeze when it had neither a disk nor a peer")
     home.cut()
     recover(db)
 
 
 def expect_no_stall(db: Database, home: Vm, what: str, disturb: Callable[[], object]) -> None:
     def freezes_and_start() -> object:
-        return home.sh("dmesg").count("susp( 0 -> 1 )"), query(home, "select pg_postmaster_start_time()")
+        return freezes(home), query(home, "select pg_postmaster_start_time()")
 
     before, began = freezes_and_start(), time.monotonic()
     disturb()

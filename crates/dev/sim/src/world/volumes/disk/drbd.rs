@@ -125,7 +125,10 @@ impl Drbd {
         Ok(())
     }
 
+    /// A primary freezes when it loses its last valid disk.
     pub(crate) fn detach(&mut self) {
+        let is_peer_valid = self.device.session.is_some_and(|session| session.peer_disk == DiskState::UpToDate);
+        self.device.is_frozen |= self.device.is_primary && self.disk() == DiskState::UpToDate && !is_peer_valid;
         self.device.disk = self.device.disk.and(Some(DiskState::Failed));
     }
 
@@ -196,11 +199,11 @@ impl Drbd {
         }
     }
 
-    /// A primary goes on without a peer that it knows to be behind. Without a disk it has no rule for fencing.
+    /// A primary goes on without a peer that it knows to be behind.
     fn lose_peer(&mut self) {
         let Some(session) = self.device.session.take() else { return };
-        let must_fence = session.peer_disk != DiskState::Behind && self.disk() != DiskState::Failed;
-        self.device.is_frozen |= self.device.is_primary && must_fence;
+
+        self.device.is_frozen |= self.device.is_primary && session.peer_disk != DiskState::Behind;
     }
 
     /// Lets a moment pass.
@@ -338,6 +341,10 @@ impl Drbd {
             return Written::Waiting;
         }
         let is_local = self.data.writes.contains(&write) || self.store(write);
+        // The write has found the disk broken.
+        if self.device.is_frozen {
+            return Written::Waiting;
+        }
         let Some(session) = self.device.session else {
             return if is_local { Written::Alone } else { Written::Failed };
         };
