@@ -44,14 +44,16 @@ class Database:
         self.rig = rig
         self.ledger = Ledger(rig.vms)
 
-    def create(self, *labels: str) -> None:
+    def create(self, *labels: str) -> str:
         options = ["--detach", "--name=db", "--no-resolve-image", "--mount=source=data,target=/data"]
         options += [f"--publish=mode=host,published={PORT},target={PORT}", *(f"--label={label}" for label in labels)]
-        self.rig.docker("service", "create", *options, "postgres")
+        service = self.rig.docker("service", "create", *options, "postgres")
         self.ledger.start()
+        return service
 
     def start(self) -> tuple[Vm, Vm]:
-        self.create(*TWO_COPIES)
+        # A host that has just joined has yet to report that it has DRBD.
+        until("the service is accepted", lambda: self.create(*TWO_COPIES), seconds=60)
         return self.await_pair()
 
     def label(self, *labels: str) -> None:

@@ -6,6 +6,7 @@ mod tests;
 
 use std::time::Duration;
 
+use skep_model::NodeId;
 use skep_model::node::Availability;
 use skep_model::service::{Mode, ServiceSpec};
 use skep_model::volume::Volume;
@@ -51,6 +52,7 @@ pub fn run_replication(options: Options) -> Outcome {
     storm(&mut world, &database, options.seed % 4 == 3, &mut dice);
     world.make_calm();
     world.run_for(LAST_REQUESTS);
+    remove_former_nodes(&mut world);
     for host in keepers(&world) {
         world.ask_leader(Wish::Availability { host, availability: Availability::Active });
     }
@@ -75,6 +77,17 @@ fn begin(Options { seed, log, trace }: Options, managers: usize, agents: usize) 
     }
     world.run_for(SECOND);
     world
+}
+
+/// A host that has left unheard leaves a node behind, which the user is told to remove.
+fn remove_former_nodes(world: &mut World) {
+    let view = world.volumes.newest_view().unwrap_or_default();
+    let has_successor =
+        |old: &NodeId| view.nodes().any(|new| host_of(&new.id) == host_of(old) && !view.is_down(&new.id));
+    let former = view.nodes().map(|node| node.id.clone()).filter(|node| view.is_down(node) && has_successor(node));
+    for node in former {
+        world.ask_leader(Wish::RemoveFormerNode { node });
+    }
 }
 
 /// The hosts that may keep a copy.

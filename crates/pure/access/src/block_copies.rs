@@ -68,7 +68,10 @@ pub fn address(view: &View, node: &NodeId) -> Result<Ipv4Addr, String> {
         )),
         Some(DrbdSupport::Lacking(reason)) => Err(format!("{host} {reason:.1000}")),
         None if view.node(node).is_none() => Err(format!("the node {node} was removed")),
-        None => Err(format!("{host} has not said that it can replicate volumes; upgrade skep on all hosts")),
+        None => Err(format!(
+            "{host} has not said that it can replicate volumes; wait a moment if it has just joined, or else upgrade \
+             skep on all hosts"
+        )),
     }
 }
 

@@ -92,6 +92,10 @@ pub(crate) enum Wish {
         host: HostId,
         force: bool,
     },
+    /// The node that a host was before it joined again.
+    RemoveFormerNode {
+        node: NodeId,
+    },
     Secret {
         name: String,
     },
@@ -441,6 +445,7 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Leave { host } => format!("{host} leaves"),
         Wish::Join { host, .. } => format!("{host} joins"),
         Wish::RemoveNode { host, .. } => format!("remove {host}"),
+        Wish::RemoveFormerNode { node } => format!("remove the node {node}"),
         Wish::Secret { name } => format!("create secret {name}"),
         Wish::Rotate => "rotate join tokens".into(),
         Wish::Route { name, label, value } => format!("give {name} the label {label}={value}"),

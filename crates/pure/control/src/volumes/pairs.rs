@@ -161,6 +161,16 @@ fn reason_of_pair(view: &View, volume: &Record, pair: &Pair) -> Option<String> {
 
 /// Says which copy is out of reach, and why the other does not go on without it.
 fn doubt(view: &View, name: &str, pair: &Pair) -> String {
+    let is_elsewhere = |side: &PairSide| {
+        all_copies(view, name).any(|(other, _)| other.key == side.key && !view.is_node_lost(&other.node))
+    };
+    if let Some(PairSide { node, .. }) = pair.sides().find(|side| view.is_down(&side.node) && is_elsewhere(side)) {
+        return format!(
+            "the copy of the volume {name} that {} had is on a new node; if that is the same host and no clone, remove \
+             the old node with `docker node rm --force {node}`",
+            node_name(view, node)
+        );
+    }
     let absence = |side: &PairSide| {
         let host = node_name(view, &side.node);
         if view.is_node_lost(&side.node) {

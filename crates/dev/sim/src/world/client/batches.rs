@@ -116,6 +116,10 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
             let node = membership::admit(view, node_id, Role::Worker, Availability::Active, &name, at)?;
             one(node, Evidence::NodeJoined { id: node_id.clone() })
         }
+        Wish::RemoveFormerNode { node } => {
+            let id = view.node(node)?.id.clone();
+            one(Change::RemoveNode { node_id: id.clone() }, Evidence::NodeGone { id })
+        }
         Wish::RemoveNode { host, force } => {
             let node = node_of(view, *host).filter(|n| n.manager.is_none())?;
             let id = (*force || node.status.state != NodeState::Ready).then(|| node.id.clone())?;
