@@ -10,6 +10,7 @@
 //! All calls block and need root. This crate decides nothing, and knows nothing of containers or swarms. Read first:
 //! `replica`.
 
+mod devices;
 mod error;
 mod file_system;
 mod folder;
@@ -24,6 +25,7 @@ mod status;
 pub mod support;
 mod sys;
 
+pub use devices::is_device_of_a_copy;
 pub use error::{Error, Result};
 pub use file_system::FileSystem;
 pub use replica::{Replica, Replicas};

@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::error::{Context, Error, Result, if_found};
 
 /// These are far from the numbers that people and LINSTOR choose.
-const MINORS: Range<u32> = 78_000..79_000;
+pub(crate) const MINORS: Range<u32> = 78_000..79_000;
 /// The same numbers, as a pattern of the shell.
 pub(crate) const PATTERN: &str = "78???";
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::os::unix::fs::FileTypeExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use skep_engine::Engine;
 use skep_model::inventory::{Inventory, MAX_REPORTED, is_reported};
@@ -30,13 +30,16 @@ fn devices() -> BTreeSet<String> {
             }
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 folders.push_back(path);
-            } else if path
-                .metadata()
-                .is_ok_and(|of| of.file_type().is_char_device() || of.file_type().is_block_device())
-            {
+            } else if is_device_for_tasks(&path) {
                 found.insert(text.to_owned());
             }
         }
     }
     found
+}
+
+/// The devices of replicated volumes come and go, and each change of the report reopens the host's session.
+fn is_device_for_tasks(path: &Path) -> bool {
+    path.metadata().is_ok_and(|of| of.file_type().is_char_device() || of.file_type().is_block_device())
+        && !path.canonicalize().is_ok_and(|device| skep_drbd::is_device_of_a_copy(&device))
 }
