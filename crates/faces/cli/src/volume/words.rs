@@ -46,7 +46,9 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
         let mut nodes = Vec::from_iter(volume.copies.iter().map(|copy| copy.node.as_str()));
         nodes.dedup();
         let second = volume.replication.as_ref().map(replication_cell);
-        let nodes = Vec::from_iter(second.as_deref().into_iter().chain(nodes));
+        let others =
+            nodes.into_iter().map(|node| if second.is_some() { format!("{node} (older)") } else { node.to_owned() });
+        let nodes = Vec::from_iter(second.clone().into_iter().chain(others));
         Self {
             name: &volume.name,
             stack: &volume.stack,
