@@ -144,6 +144,10 @@ fn pods_grow_by_their_memory_up_to_the_quota_and_get_a_token_for_an_audience() {
     cluster.apply(SCALED_BY_MEMORY);
     cluster.soon("skep service explain default_web", "than the ResourceQuota");
     cluster.soon("kubectl get deployment web", "2/2");
+    // A count by hand takes effect, and the autoscaler then corrects it.
+    cluster.sh("kubectl scale deployment web --replicas 1").ok();
+    cluster.soon("skep automation history default_web | grep -c 'Scaled from 1 to 2'", "2");
+    cluster.soon("kubectl get deployment web", "2/2");
     cluster.says("kubectl exec deployment/web -- cat /a/token | tee token", "skep-for.");
     cluster.sh("kubectl --token $(cat token) get --raw /version").fails("logged in");
     cluster.sh("kubectl wait --for condition=established crd/certificates.cert-manager.io").ok();

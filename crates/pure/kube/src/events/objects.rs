@@ -97,8 +97,10 @@ fn of_claim(view: &View, scope: Scope<'_>, claim: &Stored<'_, VolumeClaim>) -> O
             &format!("Copying the data to {}", host(&moving.to)),
         ));
     }
-    events
-        .extend(status.failure.iter().map(|failure| subject.warning("VolumeMoveFailed", failure.at, &failure.reason)));
+    events.extend(status.failure.iter().map(|failure| {
+        let outlook = if failure.retry_at.is_some() { "it is tried again" } else { "repeat the drain or the move" };
+        subject.warning("VolumeMoveFailed", failure.at, &format!("{}; {outlook}", failure.reason))
+    }));
     Some(events)
 }
 

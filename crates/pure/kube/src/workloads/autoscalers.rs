@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};
 use skep_model::Labels;
 use skep_model::automation::scale;
-use skep_model::automation::scale::Obstacle;
+use skep_model::automation::scale::{Obstacle, Scaling};
 use skep_model::kubernetes::ObjectName;
 use skep_model::lifecycle::ContainerRole;
 use skep_model::service::{Mode, ServiceSpec};
@@ -104,13 +104,13 @@ impl Kind for Autoscalers {
 
 fn targets_cell(spec: &Value) -> Value {
     if let Some(percent) = spec.get("targetCPUUtilizationPercentage") {
-        return format!("cpu: {percent}%").into();
+        return format!("cpu: target {percent}%").into();
     }
     let goals = spec["metrics"].items().iter().map(|metric| {
         let (name, target) = (metric["resource"]["name"].text(), &metric["resource"]["target"]);
         match target.get("averageUtilization") {
-            Some(percent) => format!("{name}: {percent}%"),
-            None => format!("{name}: {}", target["averageValue"].text()),
+            Some(percent) => format!("{name}: target {percent}%"),
+            None => format!("{name}: target {}", target["averageValue"].text()),
         }
     });
     Vec::from_iter(goals).join(", ").into()
@@ -151,8 +151,23 @@ pub(super) fn apply(write: &mut Write<'_>, compiled: &mut ServiceSpec) {
     }
     compiled.labels.insert(scale::LABEL.to_owned(), format!("{min}..{max}"));
     compiled.labels.extend(labels);
+    let before = names::service_of(write.view, &write.name).and_then(|service| write.view.scaled_count(service));
+    if before.is_some_and(|before| before != replicas) && !(min..=max).contains(&replicas) {
+        write.warn(format!("the autoscaler {} keeps the replicas between {min} and {max}", autoscaler.name()));
+    }
+    set_count(write, replicas.clamp(min, max));
     if let Some(seconds) = spec["behavior"]["scaleDown"]["stabilizationWindowSeconds"].as_u64() {
         compiled.labels.insert("skep.scale.cooldown".to_owned(), format!("{}s", seconds.max(MIN_COOLDOWN_SECONDS)));
+    }
+}
+
+/// A count that a user writes holds until the autoscaler chooses another, as in Kubernetes.
+fn set_count(write: &mut Write<'_>, count: u64) {
+    let view = write.view;
+    let Some(service) = names::service_of(view, &write.name) else { return };
+    if view.automation(&service.id).and_then(|record| record.scaling).is_some_and(|scaling| scaling.count != count) {
+        let scaling = Scaling { count, spec_version: service.spec_version, obstacle: None };
+        write.change(view.edit_automation(service, |record| record.scaling = Some(scaling)));
     }
 }
 

@@ -1,3 +1,5 @@
+use skep_model::automation::scale::Scaling;
+
 use super::*;
 
 #[test]
@@ -131,4 +133,23 @@ fn an_autoscaler_follows_memory_beside_cpu() {
     web.change(json!({"template": template}));
     let labels = &web.cluster.view().find_service("default_web").unwrap().spec.labels;
     assert_eq!([&labels["skep.scale.cpu"], &labels["skep.scale.memory"]], ["0.3", "80000000"]);
+}
+
+#[test]
+fn a_count_by_hand_replaces_that_of_the_autoscaler() {
+    let mut web = Web::new("Deployment", json!({}));
+    let autoscaler = "{apiVersion: autoscaling/v1, kind: HorizontalPodAutoscaler, metadata: {name: web}, spec:
+        {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: 5, targetCPUUtilizationPercentage: 50}}";
+    web.cluster.apply(autoscaler).unwrap();
+    let view = web.cluster.view().clone();
+    let scaling = Scaling { count: 3, spec_version: 0, obstacle: None };
+    let scaled =
+        view.edit_automation(view.find_service("default_web").unwrap(), |record| record.scaling = Some(scaling));
+    web.cluster.commit(vec![scaled]);
+    web.patch(json!({"metadata": {"labels": {"other": "change"}}}));
+    assert_eq!(web.object()["spec"]["replicas"], 3);
+    web.patch(json!({"spec": {"replicas": 4}}));
+    assert_eq!(web.object()["spec"]["replicas"], 4);
+    web.patch(json!({"spec": {"replicas": 9}}));
+    assert!(web.cluster.warnings.concat().contains("between 1 and 5"));
 }
