@@ -254,3 +254,20 @@ fn a_lone_home_that_leaves_and_joins_again_goes_on_with_its_copy() {
     await_task_on(&mut world, home);
     settle(&mut world);
 }
+
+#[test]
+fn two_volumes_on_different_nodes_are_converted_and_gathered() {
+    let mut world = swarm(1, 1, 2);
+    for (volume, host) in [("data", "n2"), ("wal", "n3")] {
+        let mut alone = database(&[volume], &[]);
+        alone.name = volume.to_owned();
+        alone.task.placement.get_or_insert_default().constraints = vec![format!("node.hostname=={host}")];
+        world.ask_leader(create(&alone));
+        settle(&mut world);
+        world.ask_leader(Wish::Remove { name: alone.name });
+        settle(&mut world);
+    }
+    let (world, home, second) = in_sync_in(world, &["data", "wal"], &[]);
+    assert_eq!(holders(&world), [home, second, home, second]);
+    assert!(runs_on(&world, home));
+}

@@ -72,6 +72,8 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
 /// Begins to copy a volume, unless it is on that node already.
 fn begin(volume: &mut Record, to: &NodeId, cause: MoveCause, now: Timestamp) {
     if volume.status.home.node() != Some(to) {
+        // The conversion waits for the end of an update, which may wait for this move. It begins again afterwards.
+        volume.status.replication.conversion = None;
         let epoch = volume.status.next_epoch();
         volume.status.moving = Some(Move { to: to.clone(), epoch, cause, phase: Phase::Copying, started_at: now });
         volume.status.failure.take_if(|failure| failure.retry_at.is_none());

@@ -10,7 +10,7 @@ use skep_model::volume::replication::{BlockCopy, DiskState, PORTS, Pair, PairPha
 
 use skep_store::View;
 
-use super::record::{Record, node_name, report, reports};
+use super::record::{Record, node_name, node_reference, report, reports};
 use super::uses::Uses;
 
 /// The request of all mounts that write to the volume. The store has no service with an invalid label.
@@ -62,10 +62,10 @@ pub(super) fn unknown_copy(view: &View, volume: &Record) -> Option<String> {
     let Some((newest, copy)) = foreign.max_by_key(|(_, copy)| (copy.note.epoch, copy.note.was_home)) else {
         return outdated_record(view, volume);
     };
-    let host = node_name(view, &newest.node);
+    let (host, node) = (node_name(view, &newest.node), node_reference(view, &newest.node));
     let role = if copy.note.was_home { "the home's copy" } else { "the second copy, which may lack writes," };
     Some(format!(
-        "{host} has {role} of an earlier replicated volume {name}; take it with `skep volume promote {name} {host}`, \
+        "{host} has {role} of an earlier replicated volume {name}; take it with `skep volume promote {name} {node}`, \
          or start empty with `skep volume forget {name}`"
     ))
 }
@@ -155,6 +155,8 @@ fn reason_of_pair(view: &View, volume: &Record, pair: &Pair) -> Option<String> {
         (None, Some(Some(DiskState::Behind))) => {
             format!("the copy of the volume {name} on {home} is incomplete; promote another, or restore a backup")
         }
+        // Every new home takes a moment, for which its tasks are held back.
+        (None, Some(_)) if volume.awaits_report(view) => return None,
         (None, Some(_)) => format!("{home} is mounting the volume {name}"),
     })
 }
@@ -190,8 +192,9 @@ fn doubt(view: &View, name: &str, pair: &Pair) -> String {
     match pair.sides().find(|side| absence(side).is_none() && !is_behind(side)) {
         Some(side) => format!(
             "{absences}, and the copy of the volume {name} on {0} may lack writes; bring the other copy back, or give \
-             those writes up with `skep volume promote {name} {0}`",
-            node_name(view, &side.node)
+             those writes up with `skep volume promote {name} {1}`",
+            node_name(view, &side.node),
+            node_reference(view, &side.node)
         ),
         None => {
             format!("no whole copy of the volume {name} is at hand: {absences}; bring it back, or restore a backup")

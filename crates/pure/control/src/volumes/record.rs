@@ -179,6 +179,12 @@ pub(super) fn node_name(view: &View, node: &NodeId) -> String {
     view.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
 }
 
+/// The word for a node in a command. A host that has joined again shares its name with its old node.
+pub(super) fn node_reference(view: &View, node: &NodeId) -> String {
+    let name = node_name(view, node);
+    if view.find_node(&name).is_ok() { name } else { node.to_string() }
+}
+
 pub(super) fn too_old(node: &str) -> String {
     format!("{node} runs a release of skep that cannot copy volumes; upgrade it")
 }

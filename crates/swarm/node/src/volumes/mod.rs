@@ -37,7 +37,8 @@ use skep_cluster::transport::proto::volumes_server::VolumesServer;
 use skep_drbd::Replicas;
 use skep_engine::Engine;
 use skep_model::error::sentence;
-use skep_model::volume::{Duty, departure};
+use skep_model::volume::replication::PairPhase;
+use skep_model::volume::{Duty, VolumeOrder, departure};
 use skep_os::locked;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -55,19 +56,24 @@ const TAKE_DOWN_AWAITED: Duration = Duration::from_secs(15);
 pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
     let set = member.assignments().borrow().as_ref()?.set.clone();
     let report = member.volume_report().borrow().clone();
+    let phase = |order: &VolumeOrder| order.replication.copy.as_ref().map(|copy| copy.phase);
     let homes = set.volumes.iter().filter_map(|(name, order)| match &order.duty {
+        _ if phase(order) == Some(PairPhase::InSync) => None,
         Duty::Keep { labels, .. } => Some((name.as_str(), labels)),
         Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
     });
     departure::objection("This node", homes, [].into(), report.as_deref()).or_else(|| {
-        let (name, _) = set
-            .volumes
-            .iter()
-            .find(|(_, order)| order.replication.copy.as_ref().is_some_and(|copy| copy.phase.is_undecided()))?;
-        Some(format!(
-            "This node has a copy of the volume {name}, which may be needed to go on. See `skep volume inspect` on a \
-             manager, or use `--force`"
-        ))
+        set.volumes.iter().find_map(|(name, order)| match (phase(order)?, &order.duty) {
+            (phase, _) if phase.is_undecided() => Some(format!(
+                "This node has a copy of the volume {name}, which may be needed to go on. See `skep volume inspect` on \
+                 a manager, or use `--force`"
+            )),
+            (PairPhase::InSync, Duty::Keep { .. }) => Some(format!(
+                "This node is the home of the replicated volume {name}. Drain it first, or use `--force`: the tasks \
+                 then start on the second copy, which is the only one until another is made"
+            )),
+            (_, _) => None,
+        })
     })
 }
 

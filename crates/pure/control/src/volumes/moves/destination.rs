@@ -121,7 +121,7 @@ pub(super) fn would_strand(view: &View, group: &Group<'_>, volumes: &[Record], t
 
 /// Returns `None` if the volume's home can send it.
 fn source_problem(view: &View, volume: &Record) -> Option<Verdict> {
-    if volume.status.replication.conversion.is_some() {
+    if volume.status.replication.is_finishing_conversion() {
         return Some(Verdict::Wait);
     }
     let reason = volume.out_of_hand(view)?;

@@ -45,12 +45,13 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
         replication.failure = Some(ConversionFailure { at: now, reason, attempts });
         return;
     }
-    // The volumes of a group share one pause.
+    // The volumes of a group that are on one node share one pause.
     let is_ready_to_finish = |member: &Record| {
         let mut copying = member.status.replication.conversion.iter().filter(|own| own.finishing_since.is_none());
         copying.all(|own| matches!(report.arrival(&member.name, own.epoch), Some(ArrivalState::CaughtUp { .. })))
     };
-    let have_caught_up = group.names.iter().filter_map(|name| records.get(name)).all(is_ready_to_finish);
+    let members = group.names.iter().filter_map(|name| records.get(name));
+    let have_caught_up = members.filter(|member| member.status.home.node() == Some(&home)).all(is_ready_to_finish);
     if conversion.finishing_since.is_none()
         && have_caught_up
         && !defers_pause(view, group)

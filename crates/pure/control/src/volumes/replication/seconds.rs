@@ -95,8 +95,13 @@ pub(super) fn reason_for_none(view: &View, records: &Records, group: &Group<'_>,
         return None;
     }
     let home = &pair.home.node;
-    let mut others = view.nodes().filter(|node| node.id != *home);
-    let reason = others.find_map(|node| unfit_for_copies(view, &node.id));
+    let fits = can_keep(group);
+    let others = || view.nodes().filter(|node| node.id != *home && fits(node) && !node.status.has_left());
+    let down = others().find(|node| view.is_down(&node.id) && unfit_for_copies(view, &node.id).is_none());
+    let reason = match down {
+        Some(node) => Some(format!("{} is down; bring it back", node.description.hostname)),
+        None => others().find_map(|node| unfit_for_copies(view, &node.id)),
+    };
     let reason =
         reason.unwrap_or_else(|| "add one that is up, has room and meets the constraints of its services".to_owned());
     Some(format!("no node beside {} can keep a copy: {reason}", node_name(view, home)))
