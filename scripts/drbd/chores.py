@@ -84,6 +84,14 @@ def lifecycle(db: Database) -> None:
     require(query(home, "select pg_postmaster_start_time()") == started, "growing has restarted the database")
     db.check_copies()
 
+    say("filling it up")
+    db.ledger.stop()
+    folder = mount_point(home)
+    home.sh(f"fallocate -l $(($(stat -f -c '%a * %S' {folder}) - {8 << 20})) {folder}/data/large")
+    until("the volume is shown as nearly full", lambda: db.inspect()["Replication"]["Filling"])
+    require("nearly full" in rig.skep("service", "explain", "db"), "explain does not name the full volume")
+    home.sh(f"rm {folder}/data/large")
+
     say("backing up and restoring")
     back_up_and_restore(db, home)
     db.check_copies()

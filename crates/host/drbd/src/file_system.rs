@@ -13,6 +13,7 @@ use crate::programs::{MKFS, MOUNT, Queue, RESIZE2FS, UMOUNT};
 
 const DRBD_MAJOR: u32 = 147;
 const BLOCK_BYTES: u64 = 4096;
+const BYTES_PER_FILE: u64 = 8192;
 /// The list is fixed, because the other host may be as old as Linux 5.10.
 const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,\
                         large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
@@ -32,7 +33,8 @@ impl FileSystem<'_> {
     pub fn format(&self, bytes: u64) -> Result<()> {
         let (blocks, most_blocks) = (bytes / BLOCK_BYTES, MAX_BYTES / BLOCK_BYTES);
         let growth = if blocks < most_blocks { format!(",resize={most_blocks}") } else { String::new() };
-        let layout = format!("-b {BLOCK_BYTES} -I 256 -i 8192 -m 0 -O {FEATURES} -E {WITHOUT_ZEROING}{growth}");
+        let layout =
+            format!("-b {BLOCK_BYTES} -I 256 -i {BYTES_PER_FILE} -m 0 -O {FEATURES} -E {WITHOUT_ZEROING}{growth}");
         self.queue.run(MKFS, &format!("-q -F {layout} {} {blocks}", self.device()), &[]).map(drop)
     }
 
@@ -62,11 +64,29 @@ impl FileSystem<'_> {
     }
 
     /// Returns `None` unless it is mounted. This too is answered from memory.
-    pub fn used_bytes(&self, at: &Path) -> Option<u64> {
+    pub fn used_bytes(&self, at: &Path, formatted_bytes: u64) -> Option<u64> {
         if !self.is_mounted(at) {
             return None;
         }
         let space = rustix::fs::statvfs(at).ok()?;
-        self.is_mounted(at).then(|| space.f_blocks.saturating_sub(space.f_bavail) * space.f_frsize)
+        self.is_mounted(at).then(|| used_of(formatted_bytes, space.f_bavail * space.f_frsize, space.f_ffree))
+    }
+}
+
+/// The journal and the tables count as used, and so does the room for which no inodes are left.
+fn used_of(size: u64, free_bytes: u64, free_inodes: u64) -> u64 {
+    size.saturating_sub(free_bytes.min(free_inodes.saturating_mul(BYTES_PER_FILE)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_that_takes_no_more_files_is_used_in_full() {
+        const SIZE: u64 = 128 << 20;
+        assert_eq!(used_of(SIZE, 0, 16_000), SIZE);
+        assert_eq!(used_of(SIZE, SIZE / 2, 0), SIZE);
+        assert_eq!(used_of(SIZE, SIZE / 2, 16_000), SIZE / 2);
     }
 }

@@ -5,7 +5,9 @@ use std::net::Ipv4Addr;
 
 use skep_model::NodeId;
 use skep_model::node::Node;
+use skep_model::size::format_bytes;
 use skep_model::volume::HostVolumes;
+use skep_model::volume::replication::labels::SIZE_LABEL;
 use skep_model::volume::replication::{BlockCopy, DiskState, DrbdDevice, DrbdSupport, Pair, PairPhase, PairSide};
 use skep_store::View;
 
@@ -15,6 +17,8 @@ pub(crate) const MANAGERS_NEEDED: usize = 3;
 pub const JOINS_TOLERATED: u32 = 2;
 /// Most nodes whose reasons a refusal gives.
 const MAX_REASONS: usize = 2;
+/// A device is nearly full from this percentage.
+const FULL_PERCENT: u64 = 90;
 
 /// Checks that two of the nodes that `fits` accepts can keep a copy. One that is down counts by its last report.
 ///
@@ -88,6 +92,18 @@ pub fn copy_of<'a>(view: &'a View, side: &PairSide) -> Option<&'a BlockCopy> {
 /// The kernel's state of one side's copy, unless its node is down.
 pub fn device_of(view: &View, side: &PairSide) -> Option<DrbdDevice> {
     if view.is_node_lost(&side.node) { None } else { copy_of(view, side)?.device }
+}
+
+/// Returns a sentence on the used space and one with advice, if the device is nearly full.
+pub fn nearly_full(view: &View, pair: &Pair) -> Option<(String, String)> {
+    let used = copy_of(view, &pair.home)?.used_bytes?.min(pair.bytes);
+    let share = used.saturating_mul(100).checked_div(pair.bytes).filter(|share| *share >= FULL_PERCENT)?;
+    let advice = if pair.wanted_bytes > pair.bytes {
+        "It has yet to grow.".to_owned()
+    } else {
+        format!("Raise the label {SIZE_LABEL}, or the request of its claim.")
+    };
+    Some((format!("{share}% of its {} are used.", format_bytes(pair.bytes)), advice))
 }
 
 pub fn is_frozen(view: &View, pair: &Pair) -> bool {

@@ -182,7 +182,18 @@ fn check_can_follow(view: &View, all: &[Written]) -> Result<()> {
 pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let all = written(view, spec);
     let changed = all.iter().filter(|data| data.folder.is_none() && data.before != Some(data.asked));
-    changed.filter_map(|data| pitfall(view, data)).collect()
+    changed.filter_map(|data| pitfall(view, data)).chain(overruled(view, spec, &all)).collect()
+}
+
+/// Names the volumes that a new label of the service does not convert back.
+fn overruled(view: &View, spec: &ServiceSpec, all: &[Written]) -> Vec<String> {
+    let asks_for_one = |spec: &ServiceSpec| spec.labels.get(COPIES_LABEL).is_some_and(|copies| copies == "1");
+    if !asks_for_one(spec) || view.service_named(&spec.name).is_none_or(|live| asks_for_one(&live.spec)) {
+        return Vec::new();
+    }
+    let kept = all.iter().filter(|data| data.had_wish() && data.wish().is_some());
+    kept.map(|data| format!("the volume {} keeps its two copies, because its own label or class goes first", data.name))
+        .collect()
 }
 
 fn pitfall(view: &View, data: &Written) -> Option<String> {

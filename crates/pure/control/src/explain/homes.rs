@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_access::block_copies::nearly_full;
 use skep_model::NodeId;
 use skep_model::explain::{Finding, Topic};
 use skep_model::resource::Stored;
@@ -141,6 +142,14 @@ impl ServiceContext<'_> {
             given_up.map(|failure| format!(" Its last move failed: {}.", failure.reason.trim_end_matches('.'))),
         );
         line
+    }
+
+    pub(super) fn full_devices(&self) -> Vec<Finding> {
+        let risks = self.volumes().into_iter().filter_map(|Stored { name, status, .. }| {
+            let (fact, advice) = nearly_full(self.view, status.replication.pair.as_ref()?)?;
+            Some(finding(Topic::Data, format!("The volume {name} is nearly full: {fact}"), advice))
+        });
+        risks.collect()
     }
 
     /// The volumes whose second copy could not take over now.

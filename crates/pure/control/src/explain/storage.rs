@@ -93,6 +93,7 @@ impl ServiceContext<'_> {
         }
         risks.extend(self.anonymous_volumes(&live));
         risks.extend(self.unready_copies());
+        risks.extend(self.full_devices());
         risks
     }
 

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen};
+use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen, nearly_full};
 use skep_control::volumes::reason_to_wait;
 use skep_model::Timestamp;
 use skep_model::overview::{BlockCopyRow, ReplicationRow, TakeoverRow};
 use skep_model::resource::Stored;
-use skep_model::size::format_bytes;
-use skep_model::volume::replication::labels::SIZE_LABEL;
 use skep_model::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
 use skep_model::volume::{ArrivalState, Volume};
 use skep_store::View;
@@ -16,8 +14,6 @@ use skep_store::View;
 use crate::rows::{hostname, report};
 
 const TAKEOVER_SHOWN: Duration = Duration::from_hours(24);
-/// A device is nearly full from this percentage.
-const FULL_PERCENT: u8 = 90;
 
 pub(crate) const CATCHING_UP: &str = "catching-up";
 const CONVERTING: &str = "converting";
@@ -117,15 +113,6 @@ fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
     let copies = Vec::from_iter(pair.sides().map(|side| copy(view, pair, side)));
     let has_valid_one = copies.iter().any(|copy| [UP_TO_DATE, FROZEN].contains(&copy.state.as_str()));
     let used_bytes = copy_of(view, &pair.home).and_then(|copy| copy.used_bytes);
-    let full = used_bytes.and_then(|used| percent(used, pair.bytes)).filter(|share| *share >= FULL_PERCENT);
-    let filling = full.map(|share| {
-        let advice = if pair.wanted_bytes > pair.bytes {
-            "It has yet to grow".to_owned()
-        } else {
-            format!("Raise the label {SIZE_LABEL}, or the request of its claim")
-        };
-        format!("{share}% of its {} are used. {advice}.", format_bytes(pair.bytes))
-    });
     let takeover = pair.takeover.as_ref().filter(|takeover| now.since(takeover.at) < TAKEOVER_SHOWN).map(|takeover| {
         let from = hostname(view, &takeover.from);
         let summary = format!(
@@ -138,7 +125,7 @@ fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
         valid_copies: if is_in_sync(view, pair) { 2 } else { has_valid_one.into() },
         bytes: Some(pair.bytes),
         used_bytes,
-        filling: filling.unwrap_or_default(),
+        filling: nearly_full(view, pair).map(|(fact, advice)| format!("{fact} {advice}")).unwrap_or_default(),
         copies,
         takeover,
         ..ReplicationRow::default()

@@ -103,7 +103,7 @@ impl LocalCopy {
             && let Ok(at) = self.mount_point()
         {
             let file_system = self.replica.file_system()?;
-            (is_mounted, used_bytes) = (file_system.is_mounted(at), file_system.used_bytes(at));
+            (is_mounted, used_bytes) = (file_system.is_mounted(at), file_system.used_bytes(at, note.formatted_bytes));
         }
         let (offer, users) = match store.device_offer(&note.name, self.key()) {
             Some(offered) => (offered.marker.map_or(Offer::Closed, Offer::Open), offered.users),
