@@ -16,24 +16,26 @@ ROUND_SECONDS = 3
 LEAST_RATIO = 0.9
 
 
+def answer_to_a_deploy(db: Database) -> str:
+    options = ["--detach", "--no-resolve-image", "--replicas=0", "--mount=source=probe,target=/data"]
+    try:
+        db.rig.docker("service", "create", "--name=probe", *options, f"--label={TWO_COPIES[0]}", "busybox")
+    except Failure as refused:
+        return str(refused)
+    db.rig.docker("service", "rm", "probe")
+    return "accepted"
+
+
 def refusal(db: Database) -> None:
-    """Without the module or the tools, the deploy is refused and names the package."""
+    """Without the module or the tools, the deploy is refused and names the package. With them it works at once."""
     vm = db.rig.vms[0]
     module = vm.sh("/sbin/modinfo -n drbd")
     for file, package in ((module, "linux-modules-extra"), ("/sbin/drbdsetup", "drbd-utils")):
-        vm.sh(f"mv {file} /hidden; /sbin/depmod; sync")
-        vm.cut()
-        until(f"{vm.name} is down", lambda: "Down" in db.rig.docker("node", "ls"))
-        vm.power_on()
-        db.rig.await_nodes()
-        try:
-            db.create(*TWO_COPIES)
-        except Failure as refused:
-            say(str(refused))
-            require(package in str(refused), f"the refusal does not name {package}")
-        else:
-            raise Failure(f"the deploy was accepted, although {vm.name} lacks {file}")
-        vm.sh(f"mv /hidden {file}")
+        vm.sh(f"mv {file} /hidden; /sbin/depmod")
+        until(f"a refusal names {package}", lambda: package in answer_to_a_deploy(db).partition(f"{vm.name} lacks")[2])
+        say(answer_to_a_deploy(db))
+        vm.sh(f"mv /hidden {file}; /sbin/depmod")
+        until("the deploy is accepted", lambda: answer_to_a_deploy(db) == "accepted")
 
 
 def await_copies_on(db: Database, home: Vm, second: Vm) -> None:
