@@ -90,7 +90,7 @@ def lifecycle(db: Database) -> None:
     db.ledger.stop()
     folder = mount_point(home)
     home.sh(f"fallocate -l $(($(stat -f -c '%a * %S' {folder}) - {8 << 20})) {folder}/data/large")
-    until("the volume is shown as nearly full", lambda: db.inspect()["Replication"]["Filling"])
+    until("the volume is shown as nearly full", lambda: bool(db.inspect()["Replication"]["Filling"]))
     require("nearly full" in rig.skep("service", "explain", "db"), "explain does not name the full volume")
     home.sh(f"rm {folder}/data/large")
 
