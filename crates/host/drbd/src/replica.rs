@@ -1,4 +1,4 @@
-//! One block copy, and the places where a host keeps them.
+//! Finds a host's block copies, and gives access to the files and the device of each.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -13,7 +13,7 @@ pub(super) fn next_report(view: &View) -> Option<Change> {
         let replication = &volume.status.replication;
         let is_move_of_pair = replication.pair.is_some() && volume.status.moving.is_some();
         if is_move_of_pair || replication.conversion.is_some() || replication.awaits_second_copy() {
-            // From here on it counts as a folder, whose copying can be acted out.
+            // The copy now counts as a folder, whose copying can be acted out.
             let status = VolumeStatus { replication: Default::default(), ..volume.status.clone() };
             return Some(view.put(volume.with_status(status)));
         }

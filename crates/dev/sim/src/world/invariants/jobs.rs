@@ -13,7 +13,7 @@ use skep_store::{Object, SlotKey};
 use super::replicas::waiting_for_an_address;
 use super::{Entry, Holds, Invariant, Settled};
 
-/// One execution of a job: the service, its iteration, and the uid of a Kubernetes Job. A new Job takes over the
+/// The key of a job's execution: the service, its iteration, and a Kubernetes Job's uid. A new Job takes over the
 /// service in which its namesake has left orphans.
 type Run = (ServiceId, u64, Option<String>);
 

@@ -69,7 +69,7 @@ impl StandbyFolder {
     }
 }
 
-/// One copy of a replicated volume.
+/// The description of one copy of a replicated volume.
 pub(super) struct Block {
     pub(super) note: CopyNote,
     pub(super) drbd: Drbd,

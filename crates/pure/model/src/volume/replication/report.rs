@@ -14,7 +14,8 @@ pub enum DrbdSupport {
     Lacking(String),
 }
 
-/// One copy. The host reads the kernel's state after it has written the note, so that state is no older than the epoch.
+/// The report of one copy. The host reads the kernel's state after it has written the note, so that state is no older
+/// than the epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockCopy {
     pub note: CopyNote,
