@@ -1,7 +1,10 @@
 """The cases in which hosts, links and disks fail. A sleep here is the length of a fault."""
 
 import random
+import subprocess
+import threading
 import time
+from contextlib import ExitStack
 from typing import Callable
 
 import images
@@ -183,6 +186,31 @@ def frozen(db: Database) -> None:
     home.await_daemon()
     use_host(home)
     require(is_frozen(home), "the volume was thawed without the managers")
+    recover(db)
+
+
+def stuck_daemon(db: Database) -> None:
+    """A daemon that is killed while it reads a frozen volume makes way for the next, and its copy loses no row."""
+    home, second = db.start()
+    container, daemon = home.docker("ps", "--quiet"), home.sh("cat /run/skep.pid")
+    copy = ["docker", "--host", home.docker_host, "cp", f"{container}:/data", "-"]
+    home.sh(f"cd {mount_point(home)}/data; dd if=/dev/zero of=large bs=1M count=40 conv=fsync; mkdir -p z/z; sync")
+    home.sh("echo 3 >/proc/sys/vm/drop_caches")
+    # The daemon pauses in the middle of the copy, until somebody reads this pipe.
+    with subprocess.Popen(copy, stdout=subprocess.PIPE) as client, ExitStack() as cleanup:
+        cleanup.callback(client.kill)
+        require(client.stdout and client.stdout.read(1), "the copy has not begun")
+        home.isolate()
+        isolated_at = time.monotonic()
+        until("the volume is frozen", lambda: is_frozen(home))
+        threading.Thread(target=client.communicate, daemon=True).start()
+        until("a thread of the daemon is stuck", lambda: home.sh(f"grep drbd /proc/{daemon}/task/*/stack"))
+        db.ledger.await_writes(on=second)
+        home.sh("/rig/daemon kill")
+    until("a new daemon runs", lambda: home.sh("cat /run/skep.pid") != daemon, seconds=60)
+    home.await_daemon()
+    use_host(home)
+    require(all(row.vm is second for row in db.ledger.sent_since(isolated_at)), "the loser has acknowledged a write")
     recover(db)
 
 

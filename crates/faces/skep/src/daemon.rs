@@ -1,11 +1,11 @@
 //! `skep daemon`: turns options into configurations, connects the crates, and shuts them down in order after a signal.
 
 pub(crate) mod companions;
+pub(crate) mod freeze_guard;
 mod logging;
 mod reload;
 mod replicated;
 mod service_manager;
-mod sys;
 pub(crate) mod teardown;
 pub(crate) mod upgrade;
 
@@ -261,6 +261,7 @@ async fn serve(
     let mut engine_config = settings.engine_config()?;
     engine_config.supervisor_args.extend(["--open-files".to_owned(), open_files.to_string()]);
     let engine = Engine::open(engine_config, Arc::new(sandboxes.clone())).await.context("cannot start the engine")?;
+    tokio::spawn(freeze_guard::keep(engine.clone(), settings.launcher()?));
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     upgrade_supervisor(&engine, &program).await;
     if let Err(error) = engine.images().ensure_builtin(BUILTIN_IMAGE, &program).await {

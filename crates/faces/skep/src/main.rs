@@ -28,6 +28,7 @@ fn main() -> ExitCode {
     match words.next().as_deref() {
         Some("supervisor") => return skep_engine::supervisor::main(words),
         Some("companion") => return daemon::companions::main(words),
+        Some(daemon::freeze_guard::COMMAND) => return daemon::freeze_guard::main(words),
         Some("init") => return skep_engine::init::main(words),
         Some("backup-job") => return skep_backup::run(std::io::stdin(), std::io::stdout()),
         _ => {}

@@ -46,7 +46,10 @@ impl Program {
             .stdin(input)
             .env_clear()
             .env("PATH", std::env::join_paths(folders()).unwrap_or_default());
-        let ended = command.output().context("run", &path)?;
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("run", &path)?;
+        // The input may be a lock, which a daemon that cannot end must not keep.
+        drop(command);
+        let ended = child.wait_with_output().context("run", &path)?;
         if ended.status.success() {
             return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
         }

@@ -33,7 +33,7 @@ const CONTROLLERS: &[&str] = &[
 ];
 
 /// Finds the version of the host's cgroups, and where they are mounted.
-fn hierarchies() -> HostFeatures {
+pub(crate) fn hierarchies() -> HostFeatures {
     let cgroup_v2 = Path::new(ROOT).join("cgroup.controllers").exists();
     let cgroup_mounts = if cgroup_v2 { Vec::new() } else { v1_mounts(&text_or_empty("/proc/self/mountinfo")) };
     HostFeatures { cgroup_v2, cgroup_mounts, ..HostFeatures::default() }

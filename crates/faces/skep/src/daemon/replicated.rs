@@ -8,8 +8,8 @@ use skep_engine::volume::VolumeStore;
 use skep_model::error::sentence;
 use tokio::task::JoinSet;
 
-/// With the wait for a thaw, this is less than the 90 s after which systemd kills the daemon.
-const LONGEST_STOP: Duration = Duration::from_secs(50);
+/// With the waits for a thaw and for the guard, this is less than the 90 s after which systemd kills the daemon.
+const LONGEST_STOP: Duration = Duration::from_secs(40);
 pub(super) const LONGEST_UNMOUNT: Duration = Duration::from_secs(30);
 
 /// Lets the node end the freezes that are under way, if it can.
@@ -30,7 +30,7 @@ pub(super) fn limit_stop(store: &VolumeStore) {
     let give_up = || {
         std::thread::sleep(LONGEST_STOP);
         tracing::error!("the daemon did not stop in time, probably because a replicated volume is frozen; exiting");
-        super::sys::exit_closing_files(1);
+        std::process::exit(1);
     };
     if let Err(error) = std::thread::Builder::new().name("limit-stop".to_owned()).spawn(give_up) {
         tracing::warn!(%error, "cannot limit the time of the daemon's stop");

@@ -5,19 +5,50 @@
 //! 1. The offer is closed. A start checks that after it has written the runtime spec.
 //! 2. The runtime spec is deleted. A new process checks that after it has joined the container's cgroup.
 //! 3. Every process in the cgroup gets SIGKILL.
+//!
+//! A start also notes the cgroup in the bundle, so that steps 2 and 3 need no daemon.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use skep_os::file::Durability;
 use skep_os::{locked, try_blocking};
 
 use super::Engine;
 use crate::boxed;
+use crate::cgroup::Cgroup;
 use crate::container::{ContainerRecord, MountRecord};
 use crate::error::{EngineError, Result};
 use crate::handle::Container;
+use crate::spec::HostFeatures;
 use crate::volume::Access;
+
+/// Kills the users of a device on a host whose daemon has died, and so starts no others.
+pub fn kill_users_without_daemon(exec_root: &Path, key: &str) -> io::Result<()> {
+    let features = crate::cgroup::hierarchies();
+    for entry in std::fs::read_dir(exec_root.join("bundles"))? {
+        let bundle = entry?.path();
+        match std::fs::read_to_string(note_of_use(&bundle, key)) {
+            Ok(cgroup) => kill(&bundle, &Cgroup::new(&features, &cgroup), &features)?,
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn note_of_use(bundle: &Path, key: &str) -> PathBuf {
+    bundle.join(format!("uses-{key}"))
+}
+
+fn kill(bundle: &Path, cgroup: &Cgroup, features: &HostFeatures) -> io::Result<()> {
+    match std::fs::remove_file(bundle.join("config.json")) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => cgroup.kill_without_waiting(features),
+    }
+}
 
 impl Engine {
     /// Closes an offer, and returns once no process of its users can run its program again. Waits neither for their end
@@ -42,10 +73,17 @@ impl Engine {
 
     fn kill_without_waiting(&self, container: &Container) -> io::Result<()> {
         let _pass = self.interrupt_freezes(container, "killed");
-        match std::fs::remove_file(self.oci_bundle(&container.id).join("config.json")) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => self.cgroup(&container.record()).kill_without_waiting(&self.inner.features),
+        kill(&self.oci_bundle(&container.id), &self.cgroup(&container.record()), &self.inner.features)
+    }
+
+    /// Notes a starting container as a user of its devices, for [`kill_users_without_daemon`].
+    pub(super) fn note_use_of_devices(&self, record: &ContainerRecord) -> Result<()> {
+        for key in self.devices_of(record).iter().filter_map(|name| self.inner.volumes.device_of(name)) {
+            let note = note_of_use(&self.oci_bundle(&record.id), &key);
+            skep_os::file::write_private(&note, self.cgroup_path(record).as_bytes(), Durability::Whole)
+                .map_err(EngineError::file("failed to write", &note))?;
         }
+        Ok(())
     }
 
     /// Returns the replicated volume whose files a mount gives to its container.

@@ -50,6 +50,7 @@ use skep_os::{locked, read_locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::devices::kill_users_without_daemon;
 pub use self::files::{ExtractOptions, FileStat};
 pub use self::freeze::Frozen;
 pub use self::hook::Hook;

@@ -187,6 +187,7 @@ impl Engine {
         };
         let launch = try_blocking(move || job.prepare()).await?;
         self.check_devices_open(record)?;
+        self.note_use_of_devices(record)?;
         let log = self.open_log(record, true).await?;
         *locked(&container.log) = log;
         let launched = connection.launch(launch).await;

@@ -71,7 +71,10 @@ impl VolumeStore {
     pub fn device_mount_point(&self, key: &str) -> Result<PathBuf> {
         let point = self.keyed(DEVICES, key)?;
         self.make_area(DEVICES)?;
-        fs::create_dir_all(&point).map_err(VolumeError::io("create", &point))?;
+        if !point.exists() {
+            fs::create_dir_all(&point).map_err(VolumeError::io("create", &point))?;
+            self.note_change();
+        }
         Ok(point)
     }
 
@@ -263,7 +266,7 @@ impl VolumeStore {
         self.keyed(REMOVED, &marker.key()).is_ok_and(|record| record.exists())
     }
 
-    pub(super) fn device_of(&self, name: &str) -> Option<String> {
+    pub(crate) fn device_of(&self, name: &str) -> Option<String> {
         self.volumes().get(name)?.saved.device.clone()
     }
 
