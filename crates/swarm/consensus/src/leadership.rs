@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Timing;
 use crate::machine::Raft;
 use crate::member::{Leadership, Peer};
+use crate::patience::FalseAlarms;
 
 /// Runs until cancelled or until consensus has stopped.
 pub(crate) async fn watch(
@@ -29,6 +30,7 @@ pub(crate) async fn watch(
     let (mut confirmed_term, mut reign) = (None, 0);
     let mut elected_at = Instant::now();
     let mut beat_at = None;
+    let mut false_alarms = FalseAlarms::new();
     loop {
         let known = {
             let now = metrics.borrow_watched();
@@ -50,7 +52,12 @@ pub(crate) async fn watch(
         let shows_itself = !elected || shows_itself(silence, &timing);
         // No follower starts an election earlier than this after its last answer.
         let has_quorum = silence < timing.quorum_lost();
-        if silence >= timing.quorum_lost() + *quorum_grace.borrow() {
+        if elected && has_quorum {
+            false_alarms.have_quorum(known.term, now);
+        } else if confirmed_term.is_some() {
+            false_alarms.lose_quorum(known.term, silence, now);
+        }
+        if silence >= timing.quorum_lost() + false_alarms.grace(&timing, now).max(*quorum_grace.borrow()) {
             confirmed_term = None;
         }
         let is_leader = confirmed_term.is_some() && has_quorum;

@@ -1,4 +1,4 @@
-//! Extensions of a follower's election timeout, for a machine that runs late or a link that loses packets.
+//! Extends a follower's election timeout and a leader's reign, on a late machine or a link that loses packets.
 //!
 //! A machine that is not scheduled for half a second receives nothing for that time. The same may hold for its leader,
 //! which often has the same problem (a host that swaps, a paused virtual machine). Therefore a short timer measures
@@ -100,6 +100,39 @@ impl Heard {
     fn silence(&self, now: Instant) -> (Duration, Duration) {
         let hearing = self.hearing();
         (now.duration_since(hearing.last), hearing.silences.lately(now))
+    }
+}
+
+/// The silences of a leader's quorum that have ended without an election.
+///
+/// A leader that gives its reign up closes all sessions, and their return makes a slow host slower still. So after such
+/// a false alarm it keeps its reign for about as long as its followers now wait. It decides nothing meanwhile.
+pub(crate) struct FalseAlarms {
+    silences: Worst,
+    /// The term and the beginning of the present silence.
+    silent_since: Option<(u64, Instant)>,
+}
+
+impl FalseAlarms {
+    pub(crate) fn new() -> Self {
+        Self { silences: Worst::new(LINK_MEMORY), silent_since: None }
+    }
+
+    pub(crate) fn lose_quorum(&mut self, term: u64, silence: Duration, now: Instant) {
+        self.silent_since = now.checked_sub(silence).map(|since| (term, since));
+    }
+
+    pub(crate) fn have_quorum(&mut self, term: u64, now: Instant) {
+        if let Some((silent_term, since)) = self.silent_since.take()
+            && silent_term == term
+        {
+            self.silences.observe(now.duration_since(since), now);
+        }
+    }
+
+    /// Returns the time for which the reign outlasts its quorum.
+    pub(crate) fn grace(&self, timing: &Timing, now: Instant) -> Duration {
+        (self.silences.lately(now) * 2).saturating_sub(timing.quorum_lost()).min(ELECTION_STRETCH_MAX)
     }
 }
 

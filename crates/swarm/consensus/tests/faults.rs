@@ -382,6 +382,26 @@ fn a_reign_outlasts_its_quorum_only_for_the_grace() {
 }
 
 #[test]
+fn a_reign_outlasts_a_short_silence_only_after_a_recent_false_alarm() {
+    simulate(async {
+        let net = Net::new(1);
+        let managers = three(&net).await;
+        let mut leadership = managers[0].leadership();
+        for (calm_seconds, goes_on) in [(1, false), (1, true), (1, true), (60, false)] {
+            tokio::time::sleep(Duration::from_secs(calm_seconds)).await;
+            let before = leads(&managers[0]).await;
+            // The followers still hear it, so they elect nobody.
+            net.cut(2, 1);
+            net.cut(3, 1);
+            leadership.wait_for(|now| !now.is_leader).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            net.heal();
+            assert_eq!(leads(&managers[0]).await.current_reign() == before.current_reign(), goes_on);
+        }
+    });
+}
+
+#[test]
 fn one_way_cuts_do_not_make_terms_grow() {
     simulate(async {
         let net = Net::new(1);
