@@ -18,7 +18,7 @@ use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 
 pub(super) use self::destination::{Verdict, choose};
-pub(super) use self::progress::{last_round_limit, may_pause};
+pub(super) use self::progress::{START_AWAITED, last_round_limit, may_pause};
 use super::record::{Record, Records};
 use super::uses::Uses;
 use crate::fit::Destinations;

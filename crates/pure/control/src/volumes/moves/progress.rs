@@ -19,8 +19,8 @@ use crate::volumes::uses::{Group, Use, Uses, can_keep};
 /// the whole volume takes at [`SLOWEST_BYTES_PER_SECOND`].
 const LAST_ROUND_LIMIT: Duration = Duration::from_mins(5);
 const SLOWEST_BYTES_PER_SECOND: u64 = 5 << 20;
-/// Time for which a moved slot that does not run yet holds up the next slot of its service.
-const START_AWAITED: Duration = Duration::from_secs(60);
+/// Time for which a moved slot that does not run yet holds up the next slot of its service, or a new second copy.
+pub(in crate::volumes) const START_AWAITED: Duration = Duration::from_secs(60);
 
 /// `volumes` are those of the group that have a home.
 pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>, volumes: &mut [Record]) {

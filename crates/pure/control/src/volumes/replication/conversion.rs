@@ -23,6 +23,10 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
     let Some(home) = volume.status.home.node().cloned() else { return };
     let replication = &volume.status.replication;
     let is_due = replication.wish.is_some() != replication.pair.is_some() && volume.status.moving.is_none();
+    // A home that is only late with its heartbeats keeps the files that it has copied onto the device.
+    if is_due && view.is_down(&home) && replication.pair.is_none() && !replication.is_finishing_conversion() {
+        return;
+    }
     let Some(report) = report(view, &home).filter(|_| is_due && !view.is_node_lost(&home)) else {
         return cancel(volume, home);
     };

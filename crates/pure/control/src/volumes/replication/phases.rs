@@ -20,9 +20,10 @@ use super::arbiter::{self, Choice, Evidence};
 use super::{links, seconds};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
+use crate::volumes::moves::START_AWAITED;
 use crate::volumes::pairs::{all_copies, answer_of};
 use crate::volumes::record::{Record, Records, is_ready};
-use crate::volumes::uses::Group;
+use crate::volumes::uses::{Group, Use};
 
 /// Time for which a home that is up may take to disconnect, before a second that has every write takes over.
 const HOME_AWAITED: Duration = Duration::from_secs(15);
@@ -119,7 +120,17 @@ impl<'a> Scene<'a> {
 
     fn must_change_second(&mut self) -> bool {
         let is_at_rest = self.home_device().is_some() && !self.is_move_finishing();
-        is_at_rest && seconds::successor(self.plan, self.records, self.group, self.volume, self.pair).is_some()
+        is_at_rest
+            && seconds::successor(self.plan, self.records, self.group, self.volume, self.pair).is_some()
+            && !self.awaits_moved_tasks()
+    }
+
+    /// Whether the tasks have yet to start after a move. A change of the second copy would hold them up.
+    fn awaits_moved_tasks(&mut self) -> bool {
+        let Some(moved_at) = self.volume.status.moved_at else { return false };
+        let is_starting = |used: &Use| used.slot.is_some() && !used.tasks.iter().any(|task| self.view.is_up(task));
+        self.group.uses.iter().any(|used| is_starting(used))
+            && !self.plan.has_come(self.plan.at_the_latest(moved_at).plus(START_AWAITED))
     }
 
     fn must_grow(&self) -> bool {
