@@ -177,7 +177,8 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
         VolumeCommand::Ls { drain: None, list } => {
             let volumes: Vec<VolumeRow> = api.get(VOLUMES).await?;
             let columns = ["Name", "Home", "State", "Size", "UsedBy", "Copies", "LastBackup", "Standby", "SetAside"];
-            list.print(&columns, volumes.iter().map(words::Listed::from))
+            let row = if list.is_for_people() { words::Listed::for_people } else { words::Listed::from };
+            list.print(&columns, volumes.iter().map(row))
         }
         VolumeCommand::Ls { drain: Some(node), list } => {
             let preview = drain_preview(api, &node).await?;

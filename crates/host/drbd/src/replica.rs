@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use rustix::fs::FallocateFlags;
-use skep_model::volume::replication::{CopyNote, DrbdDevice};
+use skep_model::volume::replication::{CopyContent, CopyNote, DrbdDevice};
 use skep_os::locked;
 
 use crate::error::{Context, Error, Result, if_found};
@@ -64,6 +64,13 @@ impl Replicas {
         let names = entries.into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
         let keys = names.map(|name| name.trim_end_matches(&format!(".{PARTIAL}")).to_owned());
         Ok(keys.filter(|key| is_key(key)).collect())
+    }
+
+    /// Lists the copies that hold a volume's present data, each with the file of its ext4 file system.
+    pub fn data_files(&self) -> Result<Vec<(CopyNote, PathBuf)>> {
+        let folders = self.stored_keys()?.into_iter().map(|key| Folder::new(&self.area, &key).path);
+        let copies = folders.filter_map(|folder| Some((note::read(&folder.join(NOTE)).ok()??, folder.join(DATA))));
+        Ok(copies.filter(|(note, _)| note.content == CopyContent::Data && note.set_aside_at.is_none()).collect())
     }
 
     /// Takes all devices out of the kernel, on a host whose daemon and containers have ended. The files stay.

@@ -115,7 +115,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         obstacle: String::new(),
         copies,
         moving: moves::row(view, volume),
-        moved_at: time(volume.status.moved_at),
+        moved_at: time(volume.status.moved_at.max(replication::taken_over_at(volume))),
         failure: volume.status.failure.as_ref().map(moves::failure),
         backup,
         second_backup: backups::row(view, TargetSlot::Second, volume.name, now),
@@ -245,8 +245,9 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
             let is_of_pair =
                 volume.status.replication.pair.iter().flat_map(|pair| pair.sides()).any(|side| side.key == *key);
             if !is_of_pair && note.set_aside_at.is_none() && note.content == CopyContent::Data {
+                let is_superseded = volume.status.replication.superseded.contains(key);
                 found.entry(&note.name).or_default().push(CopyRow {
-                    state: "block copy".to_owned(),
+                    state: if is_superseded { "outdated block copy" } else { "block copy" }.to_owned(),
                     bytes: Some(note.bytes),
                     ..here()
                 });

@@ -17,6 +17,7 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     assert_eq!(lab.docker(2, "volume ls --quiet --filter dangling=true").ok(), "");
     lab.docker(2, "volume rm rows").ok();
     swarm.soon("skep volume ls --format '{{.Name}} {{.State}} {{.Copies}}'", "rows removed node2");
+    swarm.soon("skep volume ls | grep -o 'node2 (older)'", "node2 (older)");
     swarm.says("skep volume inspect rows", "to be removed");
     swarm.change("docker service scale --detach db=1");
     write("later");

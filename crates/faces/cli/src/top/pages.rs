@@ -291,7 +291,7 @@ fn paths(swarm: &Overview, of: &Target) -> Vec<Row> {
 
 fn volumes(swarm: &Overview) -> Vec<Row> {
     let rows = each(&swarm.volumes).map(|(name, volume)| {
-        let shown = Listed::from(volume);
+        let shown = Listed::for_people(volume);
         let cells = [
             shown.name,
             shown.home,

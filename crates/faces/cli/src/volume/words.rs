@@ -43,12 +43,6 @@ pub(crate) struct Listed<'a> {
 
 impl<'a> From<&'a VolumeRow> for Listed<'a> {
     fn from(volume: &'a VolumeRow) -> Self {
-        let mut nodes = Vec::from_iter(volume.copies.iter().map(|copy| copy.node.as_str()));
-        nodes.dedup();
-        let second = volume.replication.as_ref().map(replication_cell);
-        let others =
-            nodes.into_iter().map(|node| if second.is_some() { format!("{node} (older)") } else { node.to_owned() });
-        let nodes = Vec::from_iter(second.clone().into_iter().chain(others));
         Self {
             name: &volume.name,
             stack: &volume.stack,
@@ -57,13 +51,31 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             size: size(volume.bytes),
             bytes: volume.bytes,
             used_by: Vec::from_iter(volume.users.iter().map(|user| user.name.as_str())).join(", "),
-            copies: nodes.join(", "),
+            copies: copies_cell(volume, |_| volume.replication.is_some()),
             set_aside: set_aside_cell(&volume.copies),
             last_backup: volume.backup.as_ref().map_or_else(|| NONE.to_owned(), backup_cell),
             standby: volume.standby.as_ref().map_or_else(|| NONE.to_owned(), standby_cell),
             progress: describe_move(volume).or_else(|| volume.job.as_ref().map(describe_job)).unwrap_or_default(),
         }
     }
+}
+
+impl<'a> Listed<'a> {
+    /// Also marks the set-aside copies of a plain volume, which could pass for replicas. Scripts get the bare names.
+    pub(crate) fn for_people(volume: &'a VolumeRow) -> Self {
+        Self {
+            copies: copies_cell(volume, |copy| volume.replication.is_some() || copy.is_set_aside()),
+            ..Self::from(volume)
+        }
+    }
+}
+
+fn copies_cell(volume: &VolumeRow, is_older: impl Fn(&CopyRow) -> bool) -> String {
+    let named = |copy: &CopyRow| if is_older(copy) { format!("{} (older)", copy.node) } else { copy.node.clone() };
+    let mut cells =
+        Vec::from_iter(volume.replication.iter().map(replication_cell).chain(volume.copies.iter().map(named)));
+    cells.dedup();
+    cells.join(", ")
 }
 
 /// Returns a text such as `node3 (catching-up 40%)`.
@@ -197,7 +209,8 @@ pub(crate) fn details(volume: &VolumeRow) -> Vec<String> {
         ("Used by", listed.used_by),
         ("Waiting", waiting.unwrap_or_default()),
         ("Moving", describe_move(volume).unwrap_or_default()),
-        ("Last moved", when(&volume.moved_at)),
+        // A conversion and a takeover set this time too.
+        (if volume.replication.is_some() { "In use since" } else { "Last moved" }, when(&volume.moved_at)),
         ("Failed move", failure.collect()),
     ];
     facts.extend(volume.replication.iter().flat_map(replication_facts));

@@ -64,3 +64,15 @@ pub(super) async fn tear_down(engine: &Engine) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Handle::current();
     Ok(skep_os::blocking(move || replicas.tear_down(|| runtime.block_on(unmount_all(&store)))).await?)
 }
+
+/// Tells whoever removes skep where the data of replicated volumes is, since their usual folders are empty.
+pub(super) fn print_places(replicas: &Replicas) {
+    for (note, file) in replicas.data_files().unwrap_or_default() {
+        let role = if note.was_home { "data" } else { "second copy, which may lack writes," };
+        println!(
+            "The replicated volume {} has its {role} in {}. Read it with `mount -o loop,ro,noload`.",
+            note.name,
+            file.display()
+        );
+    }
+}

@@ -30,6 +30,7 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
              `systemctl stop skep.socket skep.service` or `kill {pid}`"
         );
     }
+    replicated::print_places(&skep_drbd::Replicas::new(&config.data_root, &config.exec_root));
     // No daemon has run since the host started. A bridge with the name of one of skep's belongs to another engine then.
     if !config.exec_root.exists() {
         return Ok(ExitCode::SUCCESS);

@@ -16,6 +16,7 @@ use crate::rows::{hostname, report};
 const TAKEOVER_SHOWN: Duration = Duration::from_hours(24);
 
 pub(crate) const CATCHING_UP: &str = "catching-up";
+const OUTLOOK: &str = "If it stays away for some minutes, any other node that fits gets a new copy.";
 const CONVERTING: &str = "converting";
 const UP_TO_DATE: &str = "up-to-date";
 const FROZEN: &str = "frozen";
@@ -53,6 +54,10 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> O
     Some(ReplicationRow { state: state.to_owned(), summary, failing: failing || replication.problem.is_some(), ..row })
 }
 
+pub(super) fn taken_over_at(volume: &Stored<'_, Volume>) -> Option<Timestamp> {
+    Some(volume.status.replication.pair.as_ref()?.takeover.as_ref()?.at)
+}
+
 /// Whether the home is not known to complete writes.
 pub(crate) fn is_stalled(view: &View, pair: &Pair) -> bool {
     pair.phase.is_undecided()
@@ -83,12 +88,19 @@ fn working(view: &View, pair: &Pair) -> State {
             true,
             format!("{home} reports both copies as in sync, but {second} is down and could not take over."),
         ),
-        _ if is_down => ("alone", true, format!("{only} The other is on {second}, which is down.")),
+        _ if is_down => ("alone", true, format!("{only} The other is on {second}, which is down. {OUTLOOK}")),
         PairPhase::Growing => ("growing", false, format!("Its copies on {home} and {second} are growing.")),
         _ if is_in_sync(view, pair) => ("in-sync", false, format!("Every synced write is on {home} and {second}.")),
         PairPhase::CatchingUp => (CATCHING_UP, false, format!("{only} The copy on {second} is catching up.")),
+        _ if is_second_new(view, pair) => (CATCHING_UP, false, format!("{only} A new copy is being made on {second}.")),
         _ => ("alone", true, format!("{only} The copy on {second} is not connected yet.")),
     }
+}
+
+/// Whether the second copy has yet to connect for the first time.
+fn is_second_new(view: &View, pair: &Pair) -> bool {
+    let copy = pair.second.as_ref().and_then(|second| copy_of(view, second));
+    pair.phase == PairPhase::Alone && copy.is_none_or(|copy| copy.note.connected_in == 0)
 }
 
 fn is_in_sync(view: &View, pair: &Pair) -> bool {

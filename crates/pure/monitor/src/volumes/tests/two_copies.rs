@@ -79,6 +79,16 @@ fn a_copy_that_catches_up_and_a_full_device_are_alerts() {
 }
 
 #[test]
+fn a_second_copy_is_failing_only_after_it_has_been_connected() {
+    for (connected_in, state, is_failing) in [(0, "catching-up", false), (4, "alone", true)] {
+        let mut copy = block_copy(DiskState::UpToDate, PeerLink::Off);
+        copy.note.connected_in = connected_in;
+        let row = Swarm::paired(PairPhase::Alone, &copy).row().replication.unwrap();
+        assert_eq!((&*row.state, row.failing, row.valid_copies), (state, is_failing, 1));
+    }
+}
+
+#[test]
 fn a_service_on_a_frozen_volume_is_not_green() {
     let mut copy = block_copy(DiskState::UpToDate, PeerLink::Connecting);
     copy.device.as_mut().unwrap().is_frozen = true;
