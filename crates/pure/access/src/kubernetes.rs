@@ -16,8 +16,8 @@ use skep_store::View;
 pub use self::roles::{AGGREGATE_TO, BUILT_IN_ROLES, rules_of_role};
 pub use self::rules::{Action, is_about_urls, rule_about_urls};
 pub use self::tokens::{
-    API_AUDIENCES, account_of_token, for_audiences, pod_token, requested_token, secret_token, user_and_audiences,
-    user_of_token,
+    API_AUDIENCES, Binding, account_of_token, bound_token, for_audiences, pod_token, requested_token, secret_token,
+    user_and_audiences, user_of_token,
 };
 pub use self::user::User;
 

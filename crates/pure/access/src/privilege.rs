@@ -306,7 +306,7 @@ impl<'a> Boundary<'a> {
         #[rustfmt::skip]
         let Some(PodSetup {
             containers, folders: _, fs_group: _, pull_secrets: _, has_service_links: _, uid: _, annotations: _,
-            deadline: _, has_full_hostname: _,
+            deadline: _, has_full_hostname: _, readiness_gates: _,
         }) = spec.task.setup() else { return found };
         for (container, setup) in spec.task.containers().zip(containers) {
             #[rustfmt::skip]

@@ -90,6 +90,9 @@ impl Worker {
             {
                 machine.set_deadline(period);
             }
+            if self.machines.get(id).is_some_and(|machine| machine.is_gated() != input.is_gated) {
+                self.step(id, TaskEvent::Gated(input.is_gated), now, out);
+            }
         }
         for id in &set.left {
             if self.machines.get(id).is_some_and(|machine| !machine.has_left()) {

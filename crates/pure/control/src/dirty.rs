@@ -15,7 +15,7 @@ use skep_model::stack::chores::{OneOffRun, ServiceStop};
 use skep_model::stack::{Phase, Stack};
 use skep_model::verdict::SiteVerdict;
 use skep_model::volume::Volume;
-use skep_model::workload::WorkloadProgress;
+use skep_model::workload::{PodEdit, WorkloadProgress};
 use skep_store::{Event, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,6 +89,8 @@ impl Dirty {
                 // A migration may begin only in one phase of a deploy.
                 self.everything |= changes_phase(old.as_deref(), new.as_deref());
                 self.volumes |= event.is_about::<Volume>();
+                // A stopped pod goes with its last finalizer.
+                self.everything |= has_finalizer(old.as_deref()) && !has_finalizer(new.as_deref());
                 // The settings have the failover delay, and decide whether the labels of other tools count.
                 self.everything |= event.is_about::<Settings>();
                 // A recovery holds tasks and schedules back.
@@ -114,6 +116,10 @@ impl Dirty {
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
     }
+}
+
+fn has_finalizer(resource: Option<&Resource>) -> bool {
+    resource.and_then(Resource::of_kind::<PodEdit>).is_some_and(|edit| !edit.spec.finalizers.is_empty())
 }
 
 fn changes_phase(old: Option<&Resource>, new: Option<&Resource>) -> bool {

@@ -77,8 +77,12 @@ pub fn pod_of(view: &View, task: &Task) -> Option<(String, String)> {
     Some((namespace, format!("{name}-{:.10}", task.id.as_str())))
 }
 
-/// A pod shows from the time at which it may start until it has been stopped. A job's pod stays after its own end.
 pub(crate) fn is_shown(view: &View, task: &Task) -> bool {
+    is_present(view, task) || view.has_finalizer(task)
+}
+
+/// A pod exists from the time at which it may start until it has been stopped. A job's pod stays after its own end.
+pub(crate) fn is_present(view: &View, task: &Task) -> bool {
     let state = task.status.state;
     let service = view.service(&task.service_id);
     let is_own_pod = task.identity().is_some_and(|identity| matches!(identity.naming, PodNaming::Fixed(_)));

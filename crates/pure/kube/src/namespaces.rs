@@ -44,9 +44,11 @@ pub(crate) fn origin(view: &View, namespace: &str) -> (Timestamp, u64) {
     }
 }
 
+/// A pod that has stopped counts for as long as a finalizer keeps it.
 pub(crate) fn has_running_pods(view: &View, namespace: &str) -> bool {
     let is_started = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-    let mut pods = view.tasks().filter(|task| is_started(task)).filter_map(|task| task.identity());
+    let mut pods =
+        view.tasks().filter(|task| is_started(task) || view.has_finalizer(task)).filter_map(|task| task.identity());
     pods.any(|pod| pod.namespace == namespace)
 }
 

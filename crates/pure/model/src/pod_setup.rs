@@ -37,6 +37,9 @@ pub struct PodSetup {
     /// True if the kernel's hostname includes the pod's domain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_full_hostname: bool,
+    /// The conditions that a controller must set to true before the pod is ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub readiness_gates: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,6 +225,9 @@ pub struct PodInput {
     /// Replaces [`PodSetup::deadline`] if a user has changed that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Duration>,
+    /// True while one of [`PodSetup::readiness_gates`] keeps the pod from being ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_gated: bool,
 }
 
 /// The values for one run of a container. They may come from Secrets, so no record has them.

@@ -69,6 +69,9 @@ pub struct VolumeStatus {
     pub is_provisional: bool,
     #[serde(default, skip_serializing_if = "Replication::is_empty")]
     pub replication: Replication,
+    /// The cordoned home from which `kubectl drain` has asked for a move. That move is repeated if it fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted_from: Option<NodeId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -247,6 +247,15 @@ pub struct PodEdit {
     /// True while the workload's selector does not match the labels. The pod runs on, and another takes its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_released: bool,
+    /// While it has any, its task is not removed. The resource then has no owner, because it may outlive the service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub finalizers: Vec<String>,
+    /// The JSON of the status that clients have written, unless the pod's document has that.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub status: String,
+    /// The readiness gates whose conditions are true in that status.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_gates: Vec<String>,
 }
 
 /// The owners of a document that can vanish without a write, such as a pod. The leader's sweep looks for them. The

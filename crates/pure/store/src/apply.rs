@@ -462,9 +462,13 @@ impl Entry {
         let old = self.view.take_service(id).ok_or_else(|| Refused::not_found("service", id))?;
         self.emit(Object::Service(Some(old), None));
         self.remove_owned_by(&Owner::Service(id.clone()));
-        let tasks: Vec<_> = self.view.tasks_of_service(id).map(|t| (t.id.clone(), t.node_id.is_some())).collect();
-        for (task, assigned) in tasks {
-            if assigned {
+        let tasks: Vec<_> = self
+            .view
+            .tasks_of_service(id)
+            .map(|t| (t.id.clone(), t.node_id.is_some() || self.view.has_finalizer(t)))
+            .collect();
+        for (task, stays) in tasks {
+            if stays {
                 self.with_task(&task, |t| t.desired_state = TaskState::Remove)?;
             } else {
                 self.remove_task(&task);

@@ -18,6 +18,28 @@ impl View {
         of_own_pod.or_else(edited).cloned().unwrap_or_else(|| task.first_pod_labels())
     }
 
+    pub fn pod_edit(&self, task: &Task) -> Option<&PodEdit> {
+        let name = task.spec.setup()?.uid.as_deref().unwrap_or(task.id.as_str());
+        self.get::<PodEdit>(name).map(|stored| stored.spec)
+    }
+
+    /// Stores the edit of a workload's pod.
+    pub fn put_pod_edit(&self, task: &Task, edit: PodEdit) -> Change {
+        let owner = edit.finalizers.is_empty().then(|| Owner::Service(task.service_id.clone()));
+        self.put(Resource::new(task.id.as_str(), edit).owned_by(owner))
+    }
+
+    /// Whether a finalizer keeps a workload's pod, and with it the pod's name, after it has stopped.
+    pub fn has_finalizer(&self, task: &Task) -> bool {
+        self.pod_edit(task).is_some_and(|edit| !edit.finalizers.is_empty())
+    }
+
+    /// The first readiness gate that keeps a pod from being ready.
+    pub fn closed_gate<'a>(&self, task: &'a Task) -> Option<&'a String> {
+        let mut gates = task.spec.setup()?.readiness_gates.iter();
+        gates.find(|gate| self.pod_edit(task).is_none_or(|edit| !edit.open_gates.contains(gate)))
+    }
+
     pub fn workload_progress(&self, service: &ServiceId) -> Option<&WorkloadProgress> {
         self.get::<WorkloadProgress>(service.as_str()).map(|stored| stored.spec)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skep_model::backup::{BackupRun, SWARM_STATE, Stage, Work};
 use skep_model::resource::{Resource, Stored};
 use skep_model::volume::replication::labels::COPIES_LABEL;
-use skep_model::volume::{MoveCause, Volume};
+use skep_model::volume::{MoveCause, Volume, VolumeStatus};
 use skep_store::View;
 
 use super::backups::list;
@@ -38,11 +38,13 @@ pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let volume = view.get::<Volume>(name);
     let obstacle = volume.as_ref().and_then(|volume| move_obstacle(view, volume));
     if let Some(volume) = volume.filter(|_| obstacle.is_none())
-        && let Some(to) = &volume.spec.move_to
+        && (volume.spec.move_to.is_some() || volume.status.evicted_from.is_some())
     {
         let spec = Volume { move_to: None, ..volume.spec.clone() };
-        changes.push(view.put(Resource::with_status(name, spec, volume.status.clone())));
-        consequences.push(format!("The move of {name} to {} is cancelled.", hostname(view, to)));
+        let status = VolumeStatus { evicted_from: None, ..volume.status.clone() };
+        changes.push(view.put(Resource::with_status(name, spec, status)));
+        let to = volume.spec.move_to.as_ref().map(|to| format!(" to {}", hostname(view, to))).unwrap_or_default();
+        consequences.push(format!("The move of {name}{to} is cancelled."));
     }
     let obstacle = obstacle.or((!swapping.is_empty()).then(|| SWAPPING.to_owned()));
     if changes.is_empty() {

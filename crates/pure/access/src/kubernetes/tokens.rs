@@ -4,16 +4,19 @@
 //! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account. That of a Secret is
 //! `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and ends with the Secret.
 //!
+//! A bound token is `skep-bound.SIGNATURE.BINDING,CLAIMS`. It has the claims of a requested one, and also ends with a
+//! task, a node or a document.
+//!
 //! A token for named audiences is `skep-for.SIGNATURE.AUDIENCES.PREFIX.CLAIMS`. It has the claims of one of the others,
 //! but not its signature, so its receiver cannot make a token for the API from it.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use skep_model::Timestamp;
-use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::rbac::AccountKey;
+use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::ONLY;
-use skep_model::task::Task;
+use skep_model::task::{Task, TaskState};
+use skep_model::{NodeId, TaskId, Timestamp};
 use skep_store::View;
 
 use super::user::User;
@@ -21,6 +24,7 @@ use super::user::User;
 const OF_POD: &str = "skep-pod";
 const OF_ACCOUNT: &str = "skep-account";
 const OF_SECRET: &str = "skep-secret";
+const BOUND: &str = "skep-bound";
 const FOR_AUDIENCES: &str = "skep-for";
 
 /// The names of the API as an audience. A token that names none is for these.
@@ -54,6 +58,34 @@ pub fn pod_token(view: &View, task: &Task) -> Option<String> {
 pub fn requested_token(view: &View, namespace: &str, name: &str, expires_at: Timestamp) -> Option<String> {
     let uid = uid_of(view, namespace, name)?;
     sign(view, OF_ACCOUNT, &format!("{}.{uid}.{namespace}.{name}", expires_at.0))
+}
+
+/// An object with which a requested token ends.
+pub enum Binding {
+    Task(TaskId),
+    Node(NodeId),
+    Document { name: ObjectName, uid: String },
+}
+
+/// Turns the result of [`requested_token`] into one that ends with an object.
+pub fn bound_token(view: &View, requested: &str, binding: &Binding) -> Option<String> {
+    let (_, claims) = verify(view, requested)?;
+    let binding = match binding {
+        Binding::Task(id) => format!("task:{id}"),
+        Binding::Node(id) => format!("node:{id}"),
+        Binding::Document { name, uid } => format!("{uid}:{name}"),
+    };
+    sign(view, BOUND, &format!("{binding},{claims}"))
+}
+
+fn is_binding_present(view: &View, binding: &str) -> bool {
+    match binding.split_once(':').unwrap_or_default() {
+        ("task", id) => view.find_task(id).is_ok_and(|task| task.desired_state < TaskState::Remove),
+        ("node", id) => view.nodes().any(|node| node.id.as_str() == id),
+        (uid, name) => {
+            view.get::<Document>(name).is_some_and(|stored| stored.spec.uid == uid && !stored.spec.is_terminating)
+        }
+    }
 }
 
 /// The token for the Secret with this name and uid.
@@ -116,6 +148,10 @@ fn account_of_claims(view: &View, prefix: &str, claims: &str, now: Timestamp) ->
         let identity = task.spec.pod.as_ref()?.identity.as_ref()?;
         return uid_of(view, &identity.namespace, &identity.account)
             .map(|_| account(&identity.namespace, &identity.account));
+    }
+    if prefix == BOUND {
+        let (_, claims) = claims.split_once(',').filter(|(binding, _)| is_binding_present(view, binding))?;
+        return account_of_claims(view, OF_ACCOUNT, claims, now);
     }
     if prefix == OF_SECRET {
         let [uid, namespace, secret, name] = Vec::from_iter(claims.splitn(4, '/'))[..] else { return None };

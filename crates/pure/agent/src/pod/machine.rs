@@ -51,6 +51,8 @@ pub(crate) struct PodMachine {
     /// True if the pod publishes ports, and no readiness probe says when it listens on them.
     awaits_ports: bool,
     listening: Progress,
+    /// True while a readiness gate is closed.
+    pub(crate) is_gated: bool,
     ending: Option<Ending>,
     failures: Option<Failures>,
     /// Time at which stops that have failed are ordered again.
@@ -74,6 +76,7 @@ impl PodMachine {
                 task.spec.setup().is_some(),
             )
         });
+        let has_gates = task.spec.setup().is_some_and(|setup| !setup.readiness_gates.is_empty());
         let has_readiness_probe = task.spec.lifecycles().any(|lifecycle| lifecycle.readiness.is_some());
         Some(Box::new(Self {
             members: members.collect(),
@@ -83,6 +86,7 @@ impl PodMachine {
             awaits_peers: task.spec.restart.is_some_and(|policy| policy.condition != RestartCondition::Any),
             awaits_ports: !has_readiness_probe && !ports_awaited(task).is_empty(),
             listening: if task.status.can_serve() { Progress::Done } else { Progress::NotOrdered },
+            is_gated: has_gates && !task.status.can_serve(),
             ending: None,
             failures: task.failures_in_place().cloned(),
             retry_at: None,
@@ -375,7 +379,7 @@ impl PodMachine {
         });
         let trouble = troubled.map(|(member, report)| format!("{} {}", member.lifecycle.name, report.reason));
         let listens = !self.awaits_ports || self.listening == Progress::Done;
-        let is_serving = !is_ending && listens && self.servers().all(Member::is_ready);
+        let is_serving = !is_ending && listens && !self.is_gated && self.servers().all(Member::is_ready);
         let is_ready = is_serving && self.members.iter().all(Member::is_ready);
         let status = PodStatus { sequence: 0, is_ready, is_serving, containers, failures: self.failures.clone() };
         (status, trouble.unwrap_or_default())

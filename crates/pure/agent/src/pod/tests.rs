@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_model::assignment::{AssignmentSet, Guard};
 use skep_model::lifecycle::{ContainerRole, Hook};
 use skep_model::pod::labels::PodLabels;
-use skep_model::pod_setup::{ContainerSetup, PodSetup};
+use skep_model::pod_setup::{ContainerSetup, PodInput, PodSetup};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{PodMember, RestartCondition, RestartPolicy, Task, TaskState};
 use skep_model::task_error::DEADLINE_EXCEEDED;
@@ -28,7 +28,7 @@ struct Host {
     time: Duration,
     /// Probes that wait for their time.
     probes: Vec<(Duration, Order)>,
-    /// `pull`, `hook`, `leader`, `session`, `stop`, and kinds of probes.
+    /// `pull`, `hook`, `gate`, `leader`, `session`, `stop`, and kinds of probes.
     failing: BTreeSet<&'static str>,
     story: Vec<String>,
     reports: usize,
@@ -73,6 +73,8 @@ impl Host {
             let mut set = AssignmentSet::default();
             set.tasks.insert(self.task.id.clone(), self.task.clone().into());
             set.guards.extend(self.guard.map(|guard| (self.task.id.clone(), guard)));
+            let input = PodInput { is_gated: self.failing.contains("gate"), ..PodInput::default() };
+            set.pod_inputs.insert(self.task.id.clone(), input);
             if !self.failing.contains("leader") {
                 self.worker.answered(self.time);
             }
@@ -413,6 +415,19 @@ fn a_pod_fails_at_its_deadline_across_a_daemons_restart_and_without_an_image() {
         host.does(2, stops);
         assert_eq!((host.task.status.state, &*host.task.status.error), (TaskState::Failed, DEADLINE_EXCEEDED));
     }
+}
+
+#[test]
+fn a_pod_serves_only_while_its_readiness_gates_are_open() {
+    let mut host = Host::new(kubernetes_pod(RestartCondition::Any), &["gate"]);
+    host.does(5, "start web, start peer");
+    assert!(!host.task.can_serve());
+    host.failing.clear();
+    host.does(1, "");
+    assert!(host.task.is_ready());
+    host.failing.insert("gate");
+    host.does(1, "");
+    assert!(!host.task.can_serve() && !host.task.is_ready());
 }
 
 #[test]

@@ -188,6 +188,7 @@ impl TaskMachine {
             }
             TaskEvent::Cleared if self.wants_to_start() => self.start(now, out),
             TaskEvent::Cleared => {}
+            TaskEvent::Gated(is_gated) => self.pod.iter_mut().for_each(|pod| pod.is_gated = is_gated),
             TaskEvent::Evicted { grace, reason } => self.evict(Eviction { grace, reason }, now, out),
             TaskEvent::HasSharedVolume => self.has_shared_volume = true,
             TaskEvent::Observed(observation) => self.observed(observation, now, out),

@@ -37,6 +37,8 @@ pub enum TaskEvent {
     Withdrawn,
     /// No host sends the task new connections any more.
     Left,
+    /// A readiness gate of its pod has closed, or the last one has opened.
+    Gated(bool),
     /// Nothing else on this host keeps the task from starting.
     Cleared,
     /// The task must end within `grace`, whatever the leader wants, because another task gets its storage.

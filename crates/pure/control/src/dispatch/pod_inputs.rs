@@ -43,7 +43,7 @@ impl PodInputs {
 }
 
 fn input(view: &View, node: &Node, task: &Task, setup: &PodSetup) -> PodInput {
-    let edit = view.get::<PodEdit>(setup.uid.as_deref().unwrap_or(task.id.as_str())).map(|stored| stored.spec);
+    let edit = view.pod_edit(task);
     let token = setup.has_token().then(|| pod_token(view, task)).flatten();
     let token_for = |audience: &String| {
         let token = for_audiences(view, &pod_token(view, task)?, std::slice::from_ref(audience))?;
@@ -53,6 +53,7 @@ fn input(view: &View, node: &Node, task: &Task, setup: &PodSetup) -> PodInput {
         labels: view.pod_labels(task),
         annotations: edit.map_or(&setup.annotations, |edit| &edit.annotations).clone(),
         deadline: edit.and_then(|edit| edit.deadline),
+        is_gated: view.closed_gate(task).is_some(),
         token: SecretBytes(token.map_or_else(Vec::new, String::into_bytes)),
         tokens_by_audience: setup.token_audiences().filter_map(token_for).collect(),
         node_name: node.kubernetes_name(),

@@ -46,6 +46,7 @@ impl ServiceContext<'_> {
             },
             WorkloadRules::Once => {}
         }
+        self.controllers_awaited(out);
         let failed = self.with(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
         if let Some(task) = failed.iter().max_by_key(|task| task.status.at) {
             out.push(finding(Topic::Failing, format!("The pod {} ended: {}.", pod_name(task), task.status.error), ""));
@@ -63,6 +64,21 @@ impl ServiceContext<'_> {
             let says = format!("The pod {pod} is not replaced, because it may still run on its node, which is down.");
             let advice = format!("If that host is off, run `kubectl delete pod {pod} -n {namespace} --force`.");
             out.push(finding(Topic::Update, says, advice));
+        }
+    }
+
+    /// Names the pods that wait for a user's controller.
+    fn controllers_awaited(&self, out: &mut Vec<Finding>) {
+        for task in self.with(|task| task.is_live()) {
+            if let Some(gate) = self.view.closed_gate(&task) {
+                let says = format!("The pod {} waits for its readiness gate {gate}.", pod_name(&task));
+                out.push(finding(Topic::Starting, says, "Run the controller that sets it, or remove the gate."));
+            }
+        }
+        let all = self.view.tasks_of_service(&self.service.id);
+        for task in all.filter(|task| task.desired_state == TaskState::Remove && self.view.has_finalizer(task)) {
+            let says = format!("A finalizer keeps the deleted pod {}.", pod_name(task));
+            out.push(finding(Topic::Update, says, "Run its controller, or remove it with `kubectl edit pod`."));
         }
     }
 

@@ -22,8 +22,9 @@ pub(super) fn removed_service(plan: &mut Plan, id: &ServiceId) {
     for task in tasks {
         let is_needed = fence::holds_its_name(plan.view(), &task) || bars_promotion(plan, &task);
         // No node will report about a task that was never assigned.
-        if (is_over(plan.view(), &task) && !is_needed) || task.status.state < TaskState::Assigned {
-            plan.push(Change::RemoveTask { task_id: task.id.clone() });
+        let is_done = (is_over(plan.view(), &task) && !is_needed) || task.status.state < TaskState::Assigned;
+        if is_done {
+            remove(plan, &task);
         } else {
             plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Remove });
         }
@@ -40,11 +41,23 @@ pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
             && is_over(plan.view(), task)
             && lingers.is_none()
             && !bars_promotion(plan, task);
-        if removing || (unwanted && task.node_id.is_none()) || (unwanted && task.status.state < TaskState::Assigned) {
-            plan.push(Change::RemoveTask { task_id: task.id.clone() });
+        let was_never_assigned = task.node_id.is_none() || task.status.state < TaskState::Assigned;
+        if removing || (unwanted && was_never_assigned) {
+            remove(plan, task);
         } else if unwanted && !task.status.state.is_terminal() {
             orphan(plan, task, lingers);
         }
+    }
+}
+
+/// Deletes a task, unless a finalizer keeps it. It then counts as ended if no node will report about it.
+fn remove(plan: &mut Plan, task: &Task) {
+    let task_id = task.id.clone();
+    if !plan.view().has_finalizer(task) {
+        plan.push(Change::RemoveTask { task_id });
+    } else if task.status.state < TaskState::Assigned {
+        let status = TaskStatus { state: TaskState::Shutdown, at: plan.now(), ..TaskStatus::default() };
+        plan.push(Change::SetTaskState { task_id, status });
     }
 }
 

@@ -16,6 +16,7 @@ mod claims;
 mod copies;
 mod copy_orders;
 mod drain;
+mod eviction;
 mod folders;
 mod history;
 mod holders;
@@ -101,6 +102,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         });
     }
     plan.part(Part::Replication, |plan| replication::advance(plan, &uses, &mut records, ids));
+    eviction::advance(plan, &uses, &mut records);
     moves::advance(plan, &uses, &mut records);
     let mut histories = Vec::new();
     plan.part(Part::Backups, |plan| histories = backups::advance(plan, &uses, &mut records, ids));

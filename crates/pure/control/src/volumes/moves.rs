@@ -53,7 +53,9 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
                 (Verdict::Stay, _) => {
                     for volume in &mut volumes {
                         volume.spec.move_to = None;
-                        volume.status.failure.take_if(|failure| failure.retry_at.is_some());
+                        if volume.status.evicted_from.is_none() {
+                            volume.status.failure.take_if(|failure| failure.retry_at.is_some());
+                        }
                     }
                 }
                 (Verdict::Wait, _) => {}
@@ -109,6 +111,7 @@ fn fail(volumes: &mut [Record], reason: &str, now: Timestamp) {
 
 /// A move that a user asked for is not repeated. Any other is, because the volume cannot stay.
 fn note_failure(volume: &mut Record, cause: MoveCause, reason: &str, now: Timestamp) {
+    let cause = if volume.status.evicted_from.is_some() { MoveCause::Drain } else { cause };
     let earlier = volume.status.failure.take().filter(|failure| failure.retry_at.is_some());
     let earlier_attempts = earlier.as_ref().map_or(0, |failure| failure.attempts);
     let retry_at = match cause {

@@ -150,11 +150,11 @@ impl Search<'_> {
             (_, Some(object)) if object.resource == "endpoints" && !self.is_of_endpoints() && !comes_or_goes => {}
             (_, Some(object)) => self.document(object, comes_or_goes),
             _ if resource.of_kind::<WriteCount>().is_some() || custom::is_custom(self.plural) => {}
-            (Some(Owner::Service(id)), _) => {
-                self.workload(id);
-                let edited = resource.name.parse().ok().filter(|_| resource.of_kind::<PodEdit>().is_some());
+            (None | Some(Owner::Service(_)), _) if resource.of_kind::<PodEdit>().is_some() => {
+                let edited = resource.name.parse().ok();
                 self.views.iter().filter_map(|view| view.task(edited.as_ref()?)).for_each(|task| self.task(task));
             }
+            (Some(Owner::Service(id)), _) => self.workload(id),
             (Some(Owner::Resource(owner)), _) => match ObjectName::parse(&owner.name) {
                 Some(object) => self.document(object, false),
                 None => self.reach.is_everywhere = true,

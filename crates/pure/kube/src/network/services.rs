@@ -12,7 +12,7 @@ use skep_store::View;
 
 use super::exposure::{self, NO_HEALTH_PORT, ON_EVERY_HOST};
 use super::ports::{key_of, number, protocol, target};
-use super::{allocation, service_status};
+use super::{allocation, listed, service_status};
 use crate::fields::{Fields, Use};
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
@@ -92,6 +92,7 @@ impl Kind for Services {
         }
         exposure::compile(write, object, &mut service)?;
         check_new_ports(write, &key, &service)?;
+        listed::check_published(write, &key, &service);
         crate::routes::note_external_name(write, &key, &service);
         write.put(&key, service);
         Ok(())

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use skep_model::Timestamp;
 
+use super::gates;
 use crate::json::Json;
 use crate::kind::Column;
 use crate::meta;
@@ -16,7 +17,7 @@ pub(crate) const COLUMNS: &[Column] = &[
     Column { name: "IP", is_wide: true, cell: |pod, _| pod["status"]["podIP"].as_str().unwrap_or(NONE).into() },
     Column { name: "Node", is_wide: true, cell: |pod, _| pod["spec"]["nodeName"].as_str().unwrap_or(NONE).into() },
     Column { name: "Nominated Node", is_wide: true, cell: |_, _| NONE.into() },
-    Column { name: "Readiness Gates", is_wide: true, cell: |_, _| NONE.into() },
+    Column { name: "Readiness Gates", is_wide: true, cell: |pod, _| open_gates(pod).into() },
 ];
 
 /// The statuses of the sidecars and ordinary containers. They are null while the pod has no node.
@@ -36,6 +37,13 @@ fn is_initializing(pod: &Value) -> bool {
 
 fn ready(pod: &Value) -> String {
     format!("{}/{}", staying(pod).filter(|status| status["ready"].is_true()).count(), staying(pod).count())
+}
+
+fn open_gates(pod: &Value) -> String {
+    match gates::of(&pod["spec"]).count() {
+        0 => NONE.to_owned(),
+        all => format!("{}/{all}", gates::open(&pod["spec"], &pod["status"]).len()),
+    }
 }
 
 fn reason_of(status: &Value) -> Option<&str> {

@@ -23,8 +23,8 @@ pub(crate) const FIELDS: Fields = &[
     ("hostUsers", Done),
     ("hostnameOverride", Refused("use hostname")),
     ("os.name", Only(&["linux"], "all nodes run Linux")),
-    ("overhead resources resourceClaims", Refused("use the requests and limits of the containers")),
-    ("readinessGates", Refused("use a readinessProbe")),
+    ("overhead resources.claims resourceClaims", Refused("use the requests and limits of the containers")),
+    ("readinessGates resources.limits resources.requests", Done),
     (
         "runtimeClassName",
         Only(PLAIN_RUNTIMES, "another runtime may be a sandbox: remove it to share the node's kernel"),

@@ -3,8 +3,10 @@
 mod columns;
 mod container;
 mod fields;
+pub(crate) mod gates;
 mod network;
 mod probes;
+pub(crate) mod resources;
 mod run_rules;
 mod states;
 mod status;

@@ -104,13 +104,15 @@ fn conditions(view: &View, task: &Task, containers: &[Container<'_>]) -> Vec<Val
         _ if state.is_terminal() => Some(("PodFailed", "")),
         _ => unready.as_deref().map(|message| ("ContainersNotReady", message)),
     };
+    let gate = view.closed_gate(task).map(|gate| format!("the status of pod readiness gate {gate:?} is not \"True\""));
+    let of_gates = gate.as_deref().map(|message| ("ReadinessGatesNotReady", message));
     let has_sandbox = matches!(state, TaskState::Starting | TaskState::Running);
     let created = task.meta.created_at;
     let changed = task.ready_since().unwrap_or(task.meta.updated_at);
     vec![
         condition("PodReadyToStartContainers", created, (!has_sandbox).then_some(("", ""))),
         condition("Initialized", created, incomplete.as_deref().map(|message| ("ContainersNotInitialized", message))),
-        condition("Ready", changed, of_containers.or((!view.is_up(task)).then_some(("", "")))),
+        condition("Ready", changed, of_containers.or(of_gates).or((!view.is_up(task)).then_some(("", "")))),
         condition("ContainersReady", changed, of_containers),
         condition("PodScheduled", created, None),
     ]

@@ -11,9 +11,10 @@ use skep_model::pod_setup::{DataRef, FsGroup, PodSetup};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Pod, PodMember, RestartCondition, RestartPolicy};
 
+use super::resources::{loose_limits, share_resources};
 use super::values::{account, containers, deadline, number, requested};
 use super::volumes::Volumes;
-use super::{container, network, run_rules};
+use super::{container, gates, network, run_rules};
 use crate::json::Json;
 use crate::placement;
 use crate::write::Write;
@@ -31,8 +32,8 @@ pub(crate) fn compile(
     naming: PodNaming,
     claim_templates: &[Value],
 ) -> Result<ServiceSpec, Status> {
-    let pod = &template["spec"];
     let place = below(path, "spec");
+    let pod = &share_resources(&template["spec"]).map_err(|why| write.invalid(below(&place, "resources"), why))?;
     let identity = identity(&write.name.namespace, template, naming);
     let account = write.document("serviceaccounts", &identity.namespace, &identity.account).unwrap_or(Value::Null);
     let mut setup = setup(template, &identity, &account);
@@ -97,6 +98,9 @@ fn warn_of_differences(write: &mut Write<'_>, pod: &Value) {
     if containers(pod).chain([pod]).any(has_label) {
         write.warn("seLinuxOptions have no effect: skep gives containers no SELinux labels");
     }
+    for name in loose_limits(pod) {
+        write.warn(format!("the pod's {name} limit holds for each container, not for their sum: give each its own"));
+    }
     let has_gpu = containers(pod).any(|given| !requested(given, "nvidia.com/gpu").is_null());
     if pod["runtimeClassName"].text().starts_with("nvidia") && !has_gpu {
         write.warn("the runtimeClassName alone gives no GPU: add nvidia.com/gpu to a container's limits");
@@ -138,6 +142,7 @@ fn setup(template: &Value, identity: &PodIdentity, account: &Value) -> PodSetup 
         has_service_links: pod["enableServiceLinks"] != false,
         uid: uid.map(str::to_owned),
         deadline: deadline(pod),
+        readiness_gates: gates::of(pod).map(str::to_owned).collect(),
         has_full_hostname: pod["setHostnameAsFQDN"].is_true() && !identity.subdomain.is_empty(),
         annotations: template["metadata"]["annotations"].text_map(),
         ..PodSetup::default()

@@ -4,6 +4,7 @@ use serde_json::Value;
 use skep_kubeapi::quantity;
 
 use crate::json::Json;
+use crate::pod::resources::share_resources;
 
 /// The kinds that have pods, each with the pointer to its PodSpec.
 pub(super) const POD_SPECS: [(&str, &str); 8] = [
@@ -33,6 +34,7 @@ pub(super) fn amount(holder: &Value, list: &str, name: &str) -> Option<i64> {
 
 /// The sum of the containers that run together, or the largest init container. `None` if one names no amount.
 pub(super) fn of_pod(pod: &Value, list: &str, name: &str) -> Option<i64> {
+    let pod = &share_resources(pod).ok()?;
     let (mut together, mut largest) = (0_i64, 0);
     for (position, container) in containers(pod).enumerate() {
         let amount = amount(container, list, name).or((name != "cpu" && name != "memory").then_some(0))?;

@@ -66,7 +66,8 @@ impl Kind for Claims {
     fn is_in_use(&self, view: &View, object: &Value) -> bool {
         let volume = volume_of(object);
         let is_on_host = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-        view.tasks().any(|task| is_on_host(task) && task.spec.claimed_volumes(task.slot).any(|own| own == volume))
+        let mut users = view.tasks().filter(|task| is_on_host(task) || view.has_finalizer(task));
+        users.any(|task| task.spec.claimed_volumes(task.slot).any(|own| own == volume))
     }
 
     /// The hosts set the data aside, so that the next claim of this name starts empty.

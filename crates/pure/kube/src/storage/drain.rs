@@ -6,8 +6,8 @@ use skep_model::node::Availability;
 use skep_model::pod_identity::PodNaming;
 use skep_model::resource::{Resource, Stored};
 use skep_model::task::Task;
-use skep_model::volume::Volume;
-use skep_store::View;
+use skep_model::volume::{Volume, VolumeStatus};
+use skep_store::{Format, View};
 
 use crate::write::Write;
 
@@ -15,14 +15,17 @@ use crate::write::Write;
 pub(crate) fn leaves_with_its_data(write: &mut Write<'_>, task: &Task) -> bool {
     let view = write.view;
     let (Some(node), Some(volume)) = (node_to_leave(view, task), volumes_of(view, task).next()) else { return false };
-    if is_leaving(view, task) {
+    if is_moving(view, task) {
         return true;
     }
     let planned = preview_drain(view, node).into_iter().find(|drained| drained.name == volume.name);
     match planned.map(|drained| drained.to) {
         Some(Ok(to)) => {
             let spec = Volume { move_to: Some(to), ..volume.spec.clone() };
-            write.change(view.put(Resource::with_status(volume.name, spec, volume.status.clone())));
+            // An older leader does not repeat the move.
+            let evicted_from = (view.format() >= Format::THIRD).then(|| node.clone());
+            let status = VolumeStatus { evicted_from, ..volume.status.clone() };
+            write.change(view.put(Resource::with_status(volume.name, spec, status)));
             true
         }
         Some(Err(reason)) => {
@@ -35,6 +38,10 @@ pub(crate) fn leaves_with_its_data(write: &mut Write<'_>, task: &Task) -> bool {
 
 /// Whether a move of its data is about to stop the pod.
 pub(crate) fn is_leaving(view: &View, task: &Task) -> bool {
+    is_moving(view, task) || volumes_of(view, task).any(|volume| volume.status.evicted_from.is_some())
+}
+
+fn is_moving(view: &View, task: &Task) -> bool {
     volumes_of(view, task).any(|volume| volume.spec.move_to.is_some() || volume.status.moving.is_some())
 }
 

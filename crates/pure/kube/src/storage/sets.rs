@@ -43,7 +43,9 @@ pub(crate) fn reconcile_claims(write: &mut Write<'_>, set: &Value) {
         // A claim goes only after its pod, because the set may grow again before that.
         let tasks =
             names::service_of(view, &write.name).into_iter().flat_map(|service| view.tasks_of_service(&service.id));
-        let present = BTreeSet::from_iter(tasks.filter(|task| task.may_be_running()).filter_map(|task| task.ordinal()));
+        let present = BTreeSet::from_iter(
+            tasks.filter(|task| task.may_be_running() || view.has_finalizer(task)).filter_map(|task| task.ordinal()),
+        );
         let mut surplus = claims_of(view, set);
         surplus.retain(|(ordinal, _)| !ordinals(set).contains(ordinal) && !present.contains(ordinal));
         surplus.into_iter().rev().take(CLAIMS_PER_WRITE).for_each(|(_, name)| write.delete(name));

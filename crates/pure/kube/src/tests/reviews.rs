@@ -43,6 +43,28 @@ fn the_token_of_a_secret_ends_for_good_with_the_secret_or_its_account() {
 }
 
 #[test]
+fn a_bound_token_ends_for_good_with_its_object() {
+    const SET: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: ci}, spec: {
+        selector: {matchLabels: {app: ci}},
+        template: {metadata: {labels: {app: ci}}, spec: {serviceAccountName: ci, containers: [{name: a, image: a}]}}}}";
+    for (kind, plural, name) in [("Secret", "secrets", "ci"), ("Pod", "pods", "ci-0")] {
+        let mut cluster = Cluster::new();
+        cluster.apply(MANIFEST).unwrap();
+        cluster.apply(SET).unwrap();
+        cluster.settle();
+        let asked = json!({"spec": {"boundObjectRef": {"kind": kind, "name": name}}});
+        let mut request = cluster.request("serviceaccounts", "default", "ci", Verb::Create(asked));
+        request.subresource = "token".to_owned();
+        let spec = json!({"token": cluster.run(&request).unwrap()["status"]["token"]});
+        assert_eq!(review(&mut cluster, "tokenreviews", &spec)["user"]["username"], USER);
+        cluster.delete(plural, "default", name).unwrap();
+        cluster.apply(MANIFEST).unwrap();
+        cluster.settle();
+        assert_eq!(review(&mut cluster, "tokenreviews", &spec)["error"], "invalid bearer token");
+    }
+}
+
+#[test]
 fn a_review_decides_for_the_user_that_it_names() {
     let mut cluster = Cluster::new();
     cluster.apply(MANIFEST).unwrap();

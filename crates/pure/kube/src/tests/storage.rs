@@ -253,6 +253,32 @@ fn an_evicted_pod_runs_while_its_data_is_copied_and_counts_against_its_budget() 
 }
 
 #[test]
+fn an_eviction_whose_target_dies_goes_on_to_another_node_unless_the_cordon_is_lifted() {
+    for is_cordoned in [true, false] {
+        let mut cluster = Cluster::new();
+        start(&mut cluster, &set(1, "", ""));
+        report_disks(&mut cluster);
+        edit_node(&mut cluster, 1, "spec: {unschedulable: true}");
+        evict(&mut cluster, "db-0").unwrap();
+        cluster.settle();
+        let target = record(&cluster, "data-db-0").moving.clone().unwrap().to;
+        let down = skep_control::membership::down(cluster.view(), &target, "heartbeat failure", cluster.now);
+        cluster.commit(Vec::from_iter(down));
+        cluster.settle();
+        assert_eq!(record(&cluster, "data-db-0").moving, None);
+
+        edit_node(&mut cluster, 1, &format!("spec: {{unschedulable: {is_cordoned}}}"));
+        cluster.now = cluster.now.plus(std::time::Duration::from_secs(10));
+        for _ in 0..3 {
+            cluster.settle();
+            report_disks(&mut cluster);
+        }
+        assert_eq!(places(&cluster, "db"), if is_cordoned { "3" } else { "1" });
+        assert_eq!(record(&cluster, "data-db-0").evicted_from, None);
+    }
+}
+
+#[test]
 fn a_budget_counts_all_pods_that_the_move_of_a_shared_claim_stops() {
     let mut cluster = Cluster::new();
     for object in [claim("data", ""), user("web", 2, "data"), budget("web", "minAvailable: 1")] {

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::{
-    API_AUDIENCES, Action, Question, authorize, authorize_url, for_audiences, is_about_urls, is_allowed_to,
-    requested_token, rules_of, user_and_audiences,
+    API_AUDIENCES, Action, Binding, Question, authorize, authorize_url, bound_token, for_audiences, is_about_urls,
+    is_allowed_to, requested_token, rules_of, user_and_audiences,
 };
 use skep_kubeapi::Status;
+use skep_model::kubernetes::ObjectName;
 use skep_store::View;
 
+use super::compile;
 use super::request::{Request, Verb};
 use crate::accounts::check_audience;
 use crate::json::Json;
-use crate::{meta, rbac, read};
+use crate::{meta, names, rbac, read};
 
 const MAX_AUDIENCES: usize = 8;
 const DEFAULT_TOKEN_SECONDS: u64 = 3600;
@@ -83,9 +85,6 @@ fn review_token(view: &View, request: &Request, spec: &Value) -> Value {
 fn token(view: &View, request: &Request, spec: &Value) -> Result<Value, Status> {
     let Request { resource, namespace, name, .. } = request;
     read::get(view, resource, namespace, name)?;
-    if spec["boundObjectRef"].is_object() {
-        return Err(Status::bad_request("leave out spec.boundObjectRef, or use the token of a pod or of a Secret"));
-    }
     let audiences = spec["audiences"].texts();
     if audiences.len() > MAX_AUDIENCES {
         return Err(Status::bad_request(format!("a token has at most {MAX_AUDIENCES} audiences")));
@@ -97,6 +96,10 @@ fn token(view: &View, request: &Request, spec: &Value) -> Result<Value, Status> 
     }
     let expires_at = request.now.plus(Duration::from_secs(seconds));
     let mut token = requested_token(view, namespace, name, expires_at);
+    if spec["boundObjectRef"].is_object() {
+        let binding = binding(view, request, &spec["boundObjectRef"])?;
+        token = token.and_then(|token| bound_token(view, &token, &binding));
+    }
     if audiences.iter().any(|audience| !API_AUDIENCES.contains(&audience.as_str())) {
         token = token.and_then(|token| for_audiences(view, &token, &audiences));
     }
@@ -105,7 +108,34 @@ fn token(view: &View, request: &Request, spec: &Value) -> Result<Value, Status> 
         "kind": "TokenRequest",
         "apiVersion": "authentication.k8s.io/v1",
         "metadata": {"name": name, "namespace": namespace},
-        "spec": {"audiences": audiences, "expirationSeconds": seconds},
+        "spec": {"audiences": audiences, "expirationSeconds": seconds, "boundObjectRef": spec["boundObjectRef"]},
         "status": {"token": token, "expirationTimestamp": meta::time(expires_at)},
     }))
+}
+
+fn binding(view: &View, request: &Request, reference: &Value) -> Result<Binding, Status> {
+    let (namespace, name) = (request.namespace.as_str(), reference["name"].text());
+    let plural = match reference["kind"].text() {
+        "Pod" => "pods",
+        "Secret" => "secrets",
+        "Node" => "nodes",
+        _ => return Err(Status::bad_request("a token can be bound to a Pod, a Secret or a Node")),
+    };
+    let resource = compile::resource_of(view, plural)?;
+    let object = read::get(view, resource, namespace, name)?;
+    let uid = object["metadata"]["uid"].text();
+    if !["", uid].contains(&reference["uid"].text()) {
+        return Err(Status::conflict(resource, name, "it has another uid than spec.boundObjectRef"));
+    }
+    if plural == "pods" && object["spec"]["serviceAccountName"].as_str().unwrap_or("default") != request.name {
+        return Err(Status::bad_request(format!("the pod {name} runs with another service account")));
+    }
+    let document = ObjectName::new(plural, namespace, name);
+    let binding = match plural {
+        "nodes" => view.nodes().find(|node| node.kubernetes_name() == name).map(|node| Binding::Node(node.id.clone())),
+        _ if view.document(&document).is_some() => Some(Binding::Document { name: document, uid: uid.to_owned() }),
+        "pods" => names::find_task(view, namespace, name).map(|task| Binding::Task(task.id.clone())),
+        _ => None,
+    };
+    binding.ok_or_else(|| Status::bad_request(format!("{name} is a secret of Docker: bind the token to another")))
 }

@@ -6,6 +6,7 @@ use skep_kubeapi::Status;
 use super::request::Request;
 use crate::json::Json;
 use crate::kind::Kind;
+use crate::workloads::pod_edits;
 use crate::write::Write;
 use crate::written_status;
 
@@ -58,13 +59,17 @@ pub(super) fn of_built_in(write: &mut Write<'_>, kind: &dyn Kind, wanted: &Value
     if write.view.document(&write.name).is_some() {
         shown.remove_member("status");
         kind.add_status(write.view, &mut shown);
-        write.status = Some(written_status::kept(plural, sent, &shown["status"]));
-        written_status::show(plural, &mut shown, write.status.clone());
+        keep_written(write, plural, sent, &mut shown);
     } else if plural == "nodes" && sent["capacity"] != live["status"]["capacity"] {
         return kind.edit_derived(write, wanted, live);
     } else if plural == "pods" && sent["phase"] == "Failed" && live["status"]["phase"] != "Failed" {
         // A workload replaces a failed pod.
         return kind.remove_derived(write, live);
+    } else if plural == "pods"
+        && let Some(computed) = pod_edits::with_computed_status(write.view, live)
+    {
+        shown = computed;
+        keep_written(write, plural, sent, &mut shown);
     }
     let members = sent.as_object().into_iter().flatten();
     let is_lost = |(key, value): &(&String, &Value)| {
@@ -74,4 +79,10 @@ pub(super) fn of_built_in(write: &mut Write<'_>, kind: &dyn Kind, wanted: &Value
         write.warn(format!("status.{key} stays as it is: skep computes it"));
     }
     Ok(())
+}
+
+/// Stores the part of the `sent` status that clients decide, and adds it to an object that has the computed one.
+fn keep_written(write: &mut Write<'_>, plural: &str, sent: &Value, shown: &mut Value) {
+    write.status = Some(written_status::kept(plural, sent, &shown["status"]));
+    written_status::show(plural, shown, write.status.clone());
 }

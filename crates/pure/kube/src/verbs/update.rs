@@ -249,7 +249,7 @@ fn edit_derived(write: &mut Write<'_>, kind: &dyn Kind, mut wanted: Value, mut l
     if !causes.is_empty() {
         return Err(Status::invalid(resource, live.name(), causes));
     }
-    if wanted != live {
+    if wanted != live || write.status.is_some() {
         kind.edit_derived(write, &wanted, &live)?;
     }
     Ok(wanted)

@@ -14,6 +14,7 @@ mod job_policies;
 pub(crate) mod jobs;
 mod own_pods;
 mod pod_counts;
+pub(crate) mod pod_edits;
 pub(crate) mod pods;
 mod release;
 mod remains;

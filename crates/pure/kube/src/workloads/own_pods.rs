@@ -10,7 +10,7 @@ use super::service::Shape;
 use super::{history, service};
 use crate::json::Json;
 use crate::names;
-use crate::pod::deadline;
+use crate::pod::{deadline, gates};
 use crate::write::Write;
 
 const DEADLINE: &str = "activeDeadlineSeconds";
@@ -64,8 +64,15 @@ fn record_edit(write: &mut Write<'_>, pod: &Value, first: &Value) -> Result<(), 
     let mut annotations = pod["metadata"]["annotations"].text_map();
     annotations.remove(history::LAST_APPLIED);
     let deadline = if wanted == original { None } else { wanted };
-    if stored.is_some() || deadline.is_some() || annotations != first["metadata"]["annotations"].text_map() {
-        write.put(uid, PodEdit { deadline, annotations, ..PodEdit::default() });
+    let status =
+        write.status.clone().or_else(|| write.document("pods", pod.namespace(), pod.name())?.remove_member("status"));
+    let open_gates = gates::open(&pod["spec"], &status.unwrap_or_default());
+    if stored.is_some()
+        || deadline.is_some()
+        || !open_gates.is_empty()
+        || annotations != first["metadata"]["annotations"].text_map()
+    {
+        write.put(uid, PodEdit { deadline, annotations, open_gates, ..PodEdit::default() });
     }
     Ok(())
 }

@@ -10,24 +10,21 @@ use skep_model::kubernetes::ObjectName;
 use skep_model::node::NodeState;
 use skep_model::pod::JOB_INDEX_LABEL;
 use skep_model::pod_identity::PodNaming;
-use skep_model::resource::{Owner, Resource};
 use skep_model::task::{Task, TaskState};
 use skep_model::workload::{PodEdit, WorkloadProgress};
 use skep_store::{Change, View};
 
 use super::pod_counts::PodCounts;
-use super::{adoption, docker, own_pods, pod_counts, release, runs, service};
+use super::{adoption, docker, own_pods, pod_counts, pod_edits, release, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::Like;
 use crate::json::Json;
 use crate::kind::{Column, Kind, Scope};
 use crate::write::Write;
-use crate::{meta, names, pod};
+use crate::{meta, names, pod, written_status};
 
 pub(crate) struct Pods;
 
-/// Limit of the labels and annotations of a workload's pod that a user has changed.
-const MAX_EDIT_BYTES: usize = 256 << 10;
 /// A longer grace period in a deletion is cut to a year, like that of a spec.
 const MAX_GRACE_SECONDS: u64 = 365 * 86_400;
 
@@ -84,41 +81,7 @@ impl Kind for Pods {
     }
 
     fn edit_derived(&self, write: &mut Write<'_>, object: &Value, old: &Value) -> Result<(), Status> {
-        let view = write.view;
-        let task =
-            names::find_task(view, old.namespace(), old.name()).filter(|task| view.service(&task.service_id).is_some());
-        let task = task.ok_or_else(|| write.forbidden("the pod is being deleted"))?;
-        if task.identity().is_none() {
-            return Err(docker::belongs_to(write, &task.service_name));
-        }
-        let [rest, old_rest] = [object, old].map(|pod| {
-            let mut rest = pod.clone();
-            rest["metadata"].remove_member("labels");
-            rest["metadata"].remove_member("annotations");
-            // The workload would adopt a pod without an owner again at once.
-            if meta::owners(object).is_empty() {
-                rest["metadata"].remove_member("ownerReferences");
-            }
-            rest
-        });
-        if rest != old_rest {
-            return Err(
-                write.forbidden("only the labels and annotations of a workload's pod can change: edit its template")
-            );
-        }
-        let metadata = &object["metadata"];
-        if metadata.to_string().len() > MAX_EDIT_BYTES {
-            return Err(write.invalid("metadata", format!("it is larger than {} KiB", MAX_EDIT_BYTES >> 10)));
-        }
-        let edit = PodEdit {
-            labels: metadata["labels"].text_map(),
-            annotations: metadata["annotations"].text_map(),
-            deadline: None,
-            is_released: release::judge(write, task, &metadata["labels"].text_map()),
-        };
-        let owner = Owner::Service(task.service_id.clone());
-        write.change(view.put(Resource::new(task.id.as_str(), edit).owned_by(Some(owner))));
-        Ok(())
+        pod_edits::store(write, object, old)
     }
 
     fn remove_derived(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
@@ -194,7 +157,7 @@ fn stop(write: &mut Write<'_>, task: &Task) {
         let is_gone = is_forced || (task.identity().is_some() && !task.may_be_running());
         let desired_state = if is_gone { TaskState::Remove } else { TaskState::Shutdown };
         write.change(Change::SetTaskDesired { task_id, desired_state });
-    } else if is_forced && is_lost {
+    } else if is_forced && is_lost && !view.has_finalizer(task) {
         write.change(Change::RemoveTask { task_id });
     }
 }
@@ -230,14 +193,20 @@ fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Val
             metadata[key][JOB_INDEX_LABEL] = job_index.to_string().into();
         }
     }
-    if let Some(edit) = edit {
+    if let Some(edit) = &edit {
         metadata["labels"] = json!(edit.spec.labels);
         metadata["annotations"] = json!(edit.spec.annotations);
+        if !edit.spec.finalizers.is_empty() {
+            metadata["finalizers"] = json!(edit.spec.finalizers);
+        }
     }
     if !task.is_wanted() && task.may_be_running() {
         let grace = task.stop_grace_period();
         metadata["deletionTimestamp"] = meta::time(task.meta.updated_at.plus(grace)).into();
         metadata["deletionGracePeriodSeconds"] = grace.as_secs().into();
+    } else if !names::is_present(view, task) {
+        metadata["deletionTimestamp"] = meta::time(task.meta.updated_at).into();
+        metadata["deletionGracePeriodSeconds"] = 0.into();
     }
     let index = release::show_controller(view, task, &mut object).max(index);
     object["metadata"]["resourceVersion"] = meta::version(index).into();
@@ -250,6 +219,7 @@ fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Val
         add_claims(&mut object["spec"], name);
     }
     add_node_and_status(view, task, &mut object);
+    written_status::show("pods", &mut object, edit.and_then(|edit| serde_json::from_str(&edit.spec.status).ok()));
     object
 }
 

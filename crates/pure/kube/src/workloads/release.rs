@@ -9,7 +9,6 @@ use skep_model::automation::AutomationRecord;
 use skep_model::kubernetes::ObjectName;
 use skep_model::pod::JOB_NAME_LABELS;
 use skep_model::quota::Quota;
-use skep_model::resource::{Owner, Resource};
 use skep_model::service::Service;
 use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
@@ -108,8 +107,7 @@ pub(super) fn take_over(write: &mut Write<'_>, service: &Service, object: &Value
         let annotations = task.spec.setup().map(|setup| setup.annotations.clone()).unwrap_or_default();
         let unedited = PodEdit { labels, annotations, ..PodEdit::default() };
         let edit = view.get::<PodEdit>(task.id.as_str()).map_or(unedited, |stored| stored.spec.clone());
-        let released = Resource::new(task.id.as_str(), PodEdit { is_released: true, ..edit });
-        write.change(view.put(released.owned_by(Some(Owner::Service(service.id.clone())))));
+        write.change(view.put_pod_edit(task, PodEdit { is_released: true, ..edit }));
     }
     Ok(())
 }

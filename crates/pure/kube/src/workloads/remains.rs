@@ -35,7 +35,9 @@ pub(crate) fn has_stopping_pods(write: &Write<'_>) -> bool {
         return false;
     }
     let mut pods = view.tasks().filter(|task| task.service_name == name && task.identity().is_some());
-    pods.any(|task| task.may_be_running() && names::is_shown(view, task) && !is_released(view, task))
+    pods.any(|task| {
+        (task.may_be_running() || view.has_finalizer(task)) && names::is_shown(view, task) && !is_released(view, task)
+    })
 }
 
 /// Lets the pods, claims and revisions of the write's present object outlive it.

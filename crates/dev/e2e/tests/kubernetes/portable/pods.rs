@@ -39,6 +39,31 @@ fn containers_share_a_pod_start_in_order_and_restart_in_place() {
     cluster.await_value("pod greedy", "{.status.phase} {.status.reason}", "Failed Evicted");
 }
 
+#[test]
+fn a_controller_holds_a_pod_by_a_readiness_gate_and_by_a_finalizer() {
+    let cluster = Cluster::portable(0);
+    cluster.apply(include_str!("pods/gated.yaml"));
+    cluster.await_value("pod db-0", READY, "true");
+    let limit = "cd /sys/fs/cgroup; cat memory.max 2>/dev/null || cat memory/memory.limit_in_bytes";
+    assert_eq!(cluster.exec("db-0", limit).ok(), (64 << 20).to_string());
+    let ready_and_unready = "{..addresses[*].targetRef.name}/{..notReadyAddresses[*].targetRef.name}";
+    cluster.await_value("endpoints db", ready_and_unready, "/db-0");
+    for (status, listed) in [("True", "db-0/"), ("False", "/db-0")] {
+        let patch =
+            format!(r#"{{"status": {{"conditions": [{{"type": "example.com/warm", "status": "{status}"}}]}}}}"#);
+        cluster.sh(&format!("kubectl patch pod db-0 --subresource status -p '{patch}'")).ok();
+        cluster.await_value("endpoints db", ready_and_unready, listed);
+    }
+
+    let uid = cluster.get("pod db-0", "{.metadata.uid}");
+    cluster.sh(r#"kubectl patch pod db-0 -p '{"metadata": {"finalizers": ["example.com/backup"]}}'"#).ok();
+    cluster.sh("kubectl delete pod db-0 --wait=false").ok();
+    cluster.await_value("pod db-0", "{.metadata.uid} {.status.phase}", &format!("{uid} Failed"));
+    cluster.sh(r#"kubectl patch pod db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
+    cluster.await_value("pod db-0", "{.status.phase}", "Running");
+    assert_ne!(cluster.get("pod db-0", "{.metadata.uid}"), uid);
+}
+
 /// One quick attempt is enough, because a busy machine may delay any of them.
 fn leave_the_service_within_two_seconds(cluster: &Cluster) {
     let call = "timeout 5 wget -qO- web";

@@ -34,6 +34,10 @@ impl TaskMachine {
         self.task.spec.setup().is_some() && self.pod.as_ref().is_some_and(|pod| pod.restarts())
     }
 
+    pub(crate) fn is_gated(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.is_gated)
+    }
+
     pub(crate) fn is_dormant(&self) -> bool {
         self.pod.as_ref().is_some_and(|pod| pod.is_dormant())
     }

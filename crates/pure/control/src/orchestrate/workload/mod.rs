@@ -160,8 +160,9 @@ impl ServiceReconciler<'_> {
     fn forget_edits(&mut self, service: &Service) {
         let view = self.plan.view();
         let owner = Owner::Service(service.id.clone());
-        let stale =
-            view.all::<PodEdit>().filter(|edit| edit.owner == Some(&owner) && view.find_task(edit.name).is_err());
+        let stale = view
+            .all::<PodEdit>()
+            .filter(|edit| edit.owner.is_none_or(|own| *own == owner) && view.find_task(edit.name).is_err());
         for removal in Vec::from_iter(stale.filter_map(|edit| view.delete::<PodEdit>(edit.name))) {
             self.plan.push(removal);
         }

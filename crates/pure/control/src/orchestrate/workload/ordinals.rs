@@ -92,7 +92,9 @@ impl ServiceReconciler<'_> {
 
     fn is_name_free(&mut self, service: &Service, key: &SlotKey) -> bool {
         let view = self.plan.view();
-        !predecessors(view, service, key).iter().any(|task| fence::holds_its_name(view, task))
+        !predecessors(view, service, key)
+            .iter()
+            .any(|task| fence::holds_its_name(view, task) || view.has_finalizer(task))
             && fence::lingering(self.plan, service, key).is_none_or(|(until, _)| self.plan.has_come(until))
     }
 }

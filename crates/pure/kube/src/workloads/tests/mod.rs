@@ -1,5 +1,6 @@
 //! The rules of workloads, from the API down to the leader. The object under test is always `default/web`.
 
+mod controllers;
 mod deployments;
 mod generated;
 mod jobs;
