@@ -229,7 +229,7 @@ impl DispatcherTask {
         formats: Arc<Formats>,
         cancel: CancellationToken,
     ) {
-        formats.forget_nodes();
+        formats.lead(consensus.leadership().borrow().term);
         let mut events = consensus.events();
         let mut leadership = consensus.leadership();
         let mut state = State {

@@ -7,12 +7,17 @@ use skep_os::locked;
 use skep_store::Format;
 use skep_store::Readers;
 
-pub(super) struct Formats(Mutex<Readers>);
+pub(super) struct Formats {
+    readers: Mutex<Readers>,
+    /// The term in which the nodes have reported.
+    term: Mutex<u64>,
+}
 
 impl Formats {
     /// Starts with this manager's own format.
     pub(super) fn new(raft_id: u64, own: Format) -> Self {
-        Self(Mutex::new(Readers { managers: [(raft_id, own)].into(), ..Readers::default() }))
+        let readers = Readers { managers: [(raft_id, own)].into(), ..Readers::default() };
+        Self { readers: Mutex::new(readers), term: Mutex::default() }
     }
 
     pub(super) fn of_manager(&self, raft_id: u64, reads: Format) {
@@ -23,12 +28,31 @@ impl Formats {
         self.known().nodes.insert(node_id, reads);
     }
 
-    /// For a new leader, which knows only the nodes that opened a session with it.
-    pub(super) fn forget_nodes(&self) {
-        self.known().nodes.clear();
+    /// Forgets the nodes' reports of an earlier term, since another leader may have heard newer ones.
+    pub(super) fn lead(&self, term: u64) {
+        let earlier = std::mem::replace(&mut *locked(&self.term), term);
+        if earlier != term {
+            self.known().nodes.clear();
+        }
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, Readers> {
-        locked(&self.0)
+        locked(&self.readers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_that_regains_its_quorum_still_knows_what_its_nodes_read() {
+        let formats = Formats::new(1, Format::NEWEST);
+        formats.lead(1);
+        formats.of_node(NodeId::from_bits(1), Format::NEWEST);
+        formats.lead(1);
+        assert_eq!(formats.known().nodes.len(), 1);
+        formats.lead(3);
+        assert!(formats.known().nodes.is_empty());
     }
 }
