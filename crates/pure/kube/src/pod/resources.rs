@@ -41,11 +41,14 @@ pub(crate) fn share_resources(pod: &Value) -> Result<Value, String> {
             }
         }
     }
+    if let Some(name) = loose_limits(&shared).next() {
+        return Err(format!("containers cannot share a limit: give them {name} limits that add up to the pod's"));
+    }
     Ok(shared)
 }
 
 /// The resources of which the containers together could use more than the pod's limit.
-pub(super) fn loose_limits(shared: &Value) -> impl Iterator<Item = &'static str> {
+fn loose_limits(shared: &Value) -> impl Iterator<Item = &'static str> {
     SHARED.into_iter().filter(|name| {
         let sum = running(shared).filter_map(|container| limit(container, name)).fold(0, i64::saturating_add);
         limit(shared, name).is_some_and(|most| sum > most)

@@ -11,7 +11,7 @@ use skep_model::pod_setup::{DataRef, FsGroup, PodSetup};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Pod, PodMember, RestartCondition, RestartPolicy};
 
-use super::resources::{loose_limits, share_resources};
+use super::resources::share_resources;
 use super::values::{account, containers, deadline, number, requested};
 use super::volumes::Volumes;
 use super::{container, gates, network, run_rules};
@@ -97,9 +97,6 @@ fn warn_of_differences(write: &mut Write<'_>, pod: &Value) {
     let has_label = |holder: &Value| !holder["securityContext"]["seLinuxOptions"].text_map().is_empty();
     if containers(pod).chain([pod]).any(has_label) {
         write.warn("seLinuxOptions have no effect: skep gives containers no SELinux labels");
-    }
-    for name in loose_limits(pod) {
-        write.warn(format!("the pod's {name} limit holds for each container, not for their sum: give each its own"));
     }
     let has_gpu = containers(pod).any(|given| !requested(given, "nvidia.com/gpu").is_null());
     if pod["runtimeClassName"].text().starts_with("nvidia") && !has_gpu {

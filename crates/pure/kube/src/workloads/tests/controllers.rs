@@ -75,4 +75,10 @@ fn the_resources_of_a_whole_pod_are_reserved_and_limit_its_containers() {
         let refused = web.cluster.patch("statefulsets", "default", "web", json!({"spec": with(wrong)}));
         assert_eq!(refused.unwrap_err().code(), 422);
     }
+    for (memory, is_accepted) in [("32Mi", true), ("33Mi", false)] {
+        let containers =
+            ["a", "b"].map(|name| json!({"name": name, "image": "one", "resources": {"limits": {"memory": memory}}}));
+        let patch = json!({"spec": {"template": {"spec": {"containers": containers}}}});
+        assert_eq!(web.cluster.patch("statefulsets", "default", "web", patch).is_ok(), is_accepted);
+    }
 }
