@@ -8,11 +8,13 @@ mod services;
 mod sources;
 mod variables;
 
+use std::sync::Arc;
+
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::Document;
 use skep_model::kubernetes::policies::NetworkPolicy;
-use skep_model::kubernetes::services::{ClusterService, FixedBackends};
+use skep_model::kubernetes::services::{ClusterService, FixedBackends, ServiceBackend};
 use skep_model::settings::Settings;
 use skep_model::task::Task;
 use skep_store::{Event, Object, View};
@@ -28,6 +30,13 @@ pub(crate) fn assign(view: &View, node_id: &NodeId, set: &mut AssignmentSet) {
     let services = Services::of(view);
     let needed = services.0.iter().filter(|(_, service)| has_network || service.spec.is_published());
     set.cluster_services = needed.map(|(name, service)| (name.clone(), service.clone())).collect();
+    if !has_network && let Some(subnet) = network.spec.subnet {
+        // This host does not know the pods' subnet, and would take such a backend for a machine outside the swarm.
+        let is_stray = |backend: &ServiceBackend| backend.task.is_none() && subnet.contains(&backend.address);
+        for service in set.cluster_services.values_mut().filter(|service| service.backends.iter().any(is_stray)) {
+            Arc::make_mut(service).backends.retain(|backend| !is_stray(backend));
+        }
+    }
     set.firewalls = firewalls::of_node(view, node_id);
 }
 

@@ -115,6 +115,8 @@ pub struct IngressPlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshPort {
     pub ring: Ring<Backend>,
+    /// Further backends, which are machines outside the swarm.
+    pub outside: Vec<Backend>,
     /// Tasks see this host's address on the ingress network as the client's.
     pub masquerade: bool,
     /// TCP connections begin with a PROXY protocol header, version 2.

@@ -1,6 +1,8 @@
 //! Services, their names and published ports, and network policies, across hosts.
 
-use std::net::UdpSocket;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, UdpSocket};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use skep_e2e::{Following, LATER};
@@ -233,4 +235,77 @@ fn check_published_host_pod(cluster: &Cluster, client: &str) {
     await_hosts("at-home at-home");
     change(json!({"externalTrafficPolicy": "Local"}));
     await_hosts("closed at-home");
+}
+
+/// Sends datagrams to `published` until one comes out at `backend`, and checks that the answer finds its way back.
+fn check_datagrams(client: &UdpSocket, published: (&str, u16), backend: &UdpSocket, text: &str) -> io::Result<()> {
+    let mut buffer = [0; 64];
+    client.connect(published)?;
+    backend.set_read_timeout(Some(Duration::from_millis(200)))?;
+    let deadline = Instant::now() + LATER;
+    let relay = loop {
+        assert!(Instant::now() < deadline, "{text} has not arrived");
+        // The port may refuse at first.
+        let _ = client.send(text.as_bytes());
+        if let Ok((length, relay)) = backend.recv_from(&mut buffer)
+            && buffer[..length] == *text.as_bytes()
+        {
+            break relay;
+        }
+    };
+    client.take_error()?;
+    backend.send_to(b"answer", relay)?;
+    client.set_read_timeout(Some(LATER))?;
+    let length = client.recv(&mut buffer)?;
+    assert_eq!(&buffer[..length], b"answer");
+    Ok(())
+}
+
+#[test]
+fn published_ports_lead_to_a_listed_machine_outside_the_swarm() {
+    let cluster = Cluster::new(1, 0);
+    let (machine, host) = (cluster.lab.machine_address(), cluster.get("node node1", "{.status.addresses[0].address}"));
+    let web = TcpListener::bind((machine.as_str(), 0)).unwrap();
+    let web_port = web.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for mut stream in web.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]);
+            let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\noutside\n");
+        }
+    });
+    let [client, first, second] = [(); 3].map(|()| UdpSocket::bind((machine.as_str(), 0)).unwrap());
+    let list = |backend: &UdpSocket, pods: &[Value]| {
+        let by_udp = json!({"name": "log", "protocol": "UDP", "port": backend.local_addr().unwrap().port()});
+        let outside = json!({"addresses": [{"ip": machine}], "ports": [{"name": "web", "port": web_port}, by_udp]});
+        let subsets = [&[outside], pods].concat();
+        let object = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "nas"}, "subsets": subsets});
+        cluster.apply(&object.to_string());
+    };
+    let await_port = |port: u16, answers: &str| {
+        let request = format!("TO=$NODE1 get -m 1 http://nas.test:{port} 2>/dev/null || echo closed");
+        cluster.soon(&format!("echo \\<$(for i in 1 2; do {request}; done | sort -u)\\>"), &format!("<{answers}>"));
+    };
+    let ports = "{name: web, port: 8123, nodePort: 30123}, {name: log, port: 5140, protocol: UDP}";
+    service(&cluster, "nas", &format!("type: LoadBalancer, ports: [{ports}]"));
+    list(&first, &[]);
+    await_port(8123, "outside");
+    await_port(30123, "outside");
+    cluster.says("kubectl describe service nas | grep NotInMesh || echo no-warning", "no-warning");
+    check_datagrams(&client, (&host, 5140), &first, "first").unwrap();
+
+    cluster.lab.kill_daemon(1);
+    cluster.soon("kubectl get --raw /readyz && echo , ready", ", ready");
+    start(&cluster, "one", "web", 1, 80);
+    let pod = cluster.get("pod one", "{.status.podIP}");
+    list(&second, &[json!({"addresses": [{"ip": pod}], "ports": [{"name": "web", "port": 80}]})]);
+    await_port(8123, "one outside");
+    check_datagrams(&client, (&host, 5140), &second, "second").unwrap();
+
+    for (allowed, answers) in [("192.0.2.1", "closed"), (&machine, "one outside")] {
+        let patch = json!({"spec": {"loadBalancerSourceRanges": [format!("{allowed}/32")]}});
+        cluster.sh(&format!("kubectl patch service nas -p '{patch}'")).ok();
+        await_port(8123, answers);
+    }
+    cluster.sh("kubectl delete endpoints nas").ok();
+    await_port(8123, "closed");
 }

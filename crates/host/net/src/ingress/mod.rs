@@ -10,8 +10,8 @@
 //! connection, which it recognizes by the MAC ([`task`]). In the host's own namespace the ingress network has other
 //! addresses than its own, and so hides no network of the host ([`alias`]).
 //!
-//! The module `relay` carries what rules cannot translate: all traffic of IPv6 clients, and TCP
-//! connections to ports whose tasks want a PROXY protocol header.
+//! The module `relay` carries what rules cannot translate: all traffic of IPv6 clients, TCP connections to ports
+//! whose tasks want a PROXY protocol header, and ports with backends outside the swarm.
 //!
 //! Decides the rules ([`rules`]), the leg ([`leg`]) and the reserved ports (`reserve`). Must not know which services
 //! there are.
@@ -58,6 +58,8 @@ pub struct Mesh {
     rules: MeshRules,
     host_pods: Option<HostPods>,
     ipv6_limits: Ipv6Limits,
+    /// The UDP ports whose IPv4 clients go through the relay.
+    relayed_udp: BTreeSet<u16>,
     wanted: Table,
     applied: Option<Table>,
     reserved: reserve::ReservedPorts,
@@ -94,6 +96,7 @@ impl Mesh {
             rules: MeshRules::default(),
             host_pods: None,
             ipv6_limits: Ipv6Limits::Unknown,
+            relayed_udp: BTreeSet::new(),
             wanted,
             applied: None,
             reserved: reserve::ReservedPorts::new(relay),
@@ -153,6 +156,9 @@ impl Mesh {
             update.failures.push(format!("failed to forget the UDP clients of a pod on this host's network: {error}"));
         }
         self.host_pods = Some(host_pods);
+        if let Err(error) = self.forget_relayed_clients(host, &plan.ports) {
+            update.failures.push(format!("failed to forget the UDP clients of a port that was relayed: {error}"));
+        }
         if std::mem::take(&mut self.outdated) {
             let backends = plan.ports.values().flat_map(|port| &port.ring.backends);
             let backends = backends.map(|backend| backend.address).collect();
@@ -164,6 +170,21 @@ impl Mesh {
             }
         }
         update
+    }
+
+    /// The kernel translates only a flow's first packet, so it must forget the clients of a port that leaves the relay.
+    fn forget_relayed_clients(&mut self, host: &Namespace, ports: &Ports) -> io::Result<()> {
+        let relayed =
+            ports.iter().filter(|((protocol, _), port)| *protocol == Protocol::Udp && !port.outside.is_empty());
+        let relayed = BTreeSet::from_iter(relayed.map(|((_, number), _)| *number));
+        if !self.relayed_udp.is_subset(&relayed) {
+            let own = host.links().addresses()?.into_iter().map(|(_, address)| address.addr()).collect();
+            Conntrack::open(host.fd())?.forget::<Ipv4Addr>(&own, |flow| {
+                flow.protocol == UDP && flow.original_destination == flow.reply_source
+            })?;
+        }
+        self.relayed_udp = relayed;
+        Ok(())
     }
 
     fn connect(&mut self, host: &Namespace, overlay: &Overlay, address: Ipv4Net) -> Result<usize, Box<dyn Error>> {

@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
-use skep_model::plan::{Backend, MeshPort};
+use skep_model::plan::MeshPort;
 use skep_model::service::Protocol;
 
 use super::limits::is_limited;
@@ -34,8 +34,8 @@ struct ReservedPort {
     relayed: Option<Arc<OwnedFd>>,
     /// The plan that the relay has for the port.
     plan: Option<MeshPort>,
-    /// UDP socket of IPv4.
-    _four: Option<OwnedFd>,
+    /// UDP socket of IPv4. The relay gets it when the port first has a backend outside the swarm.
+    four: Option<Arc<OwnedFd>>,
 }
 
 impl ReservedPorts {
@@ -51,11 +51,17 @@ impl ReservedPorts {
         let mut plans = wanted.iter();
         for (port, reserved) in &mut self.reserved {
             let plan = plans.find_map(|(wanted, plan)| (wanted == port).then_some(plan));
-            let changed = plan.filter(|plan| reserved.plan.as_ref() != Some(plan));
-            if let (Some(plan), Some(socket)) = (changed, &reserved.relayed) {
-                self.relay.put(name_of(*port), socket.clone(), route_of(port.0, plan, leg));
-                reserved.plan = Some(plan.clone());
+            let Some(plan) = plan.filter(|plan| reserved.plan.as_ref() != Some(plan)) else { continue };
+            let [name, name_of_four] = names_of(*port);
+            if let Some(socket) = &reserved.relayed {
+                self.relay.put(name, socket.clone(), route_of(port.0, plan, leg));
             }
+            if let Some(socket) = &reserved.four
+                && (!plan.outside.is_empty() || self.relay.socket(&name_of_four).is_some())
+            {
+                self.relay.put(name_of_four, socket.clone(), route_of(port.0, plan, leg));
+            }
+            reserved.plan = Some(plan.clone());
         }
         failures.extend(self.commit().err().map(|error| format!("cannot relay published ports: {error}")));
         (changes, failures)
@@ -68,7 +74,7 @@ impl ReservedPorts {
 
     /// Releases all ports. Dropping the value leaves them with the relay, for the next daemon.
     pub(super) fn release(self) -> io::Result<()> {
-        self.reserved.keys().for_each(|port| self.relay.remove(&name_of(*port)));
+        self.reserved.keys().copied().flat_map(names_of).for_each(|name| self.relay.remove(&name));
         self.commit()
     }
 
@@ -84,12 +90,12 @@ impl ReservedPorts {
         }
         let mut changes = 0;
         for (port, _) in self.reserved.extract_if(.., |port, _| !wanted.contains_key(port)) {
-            self.relay.remove(&name_of(port));
+            names_of(port).iter().for_each(|name| self.relay.remove(name));
             changes += 1;
         }
         let missing: Vec<Port> = wanted.keys().filter(|port| !self.reserved.contains_key(*port)).copied().collect();
         self.taken.clear();
-        let bind = |port: &Port| (*port, bind_port(*port, leg, self.relay.socket(&name_of(*port))));
+        let bind = |port: &Port| (*port, bind_port(*port, leg, names_of(*port).map(|name| self.relay.socket(&name))));
         // All in one visit to the namespace, because a visit costs a thread.
         let bound = host.run(|| missing.iter().map(bind).collect::<Vec<_>>());
         match bound {
@@ -115,17 +121,30 @@ impl ReservedPorts {
     }
 }
 
-fn name_of((protocol, port): Port) -> String {
-    socket_name(Owner::Mesh, protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))
+/// The names of the port's sockets of IPv6 and of IPv4.
+fn names_of((protocol, port): Port) -> [String; 2] {
+    let addresses = [SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))];
+    addresses.map(|address| socket_name(Owner::Mesh, protocol, address))
+}
+
+fn relayed_backends(plan: &MeshPort) -> Vec<SocketAddr> {
+    let inside = plan.ring.backends.iter().map(|backend| SocketAddr::from((alias::of(backend.address), backend.port)));
+    if plan.outside.is_empty() {
+        // The limits name IPv4 addresses, and the relay's clients have IPv6.
+        return if is_limited(plan) { Vec::new() } else { inside.collect() };
+    }
+    // A ring repeats its backends, which would outweigh the others.
+    let outside = plan.outside.iter().map(|backend| SocketAddr::from((backend.address, backend.port)));
+    BTreeSet::from_iter(inside.chain(outside)).into_iter().collect()
 }
 
 fn route_of(protocol: Protocol, plan: &MeshPort, leg: &str) -> Route {
-    let reached = |backend: &Backend| SocketAddr::from((alias::of(backend.address), backend.port));
     Route {
         owner: Owner::Mesh,
         protocol,
-        // The limits name IPv4 addresses, and the relay's clients have IPv6.
-        backends: if is_limited(plan) { Vec::new() } else { plan.ring.backends.iter().map(reached).collect() },
+        backends: relayed_backends(plan),
+        clients: plan.clients.clone(),
+        addresses: plan.addresses.clone(),
         by_client: plan.ring.by_client,
         proxy_protocol: plan.proxy_protocol,
         loopback_only: plan.loopback_only,
@@ -137,9 +156,10 @@ fn failure_text((protocol, port): &Port, reason: &str) -> String {
     format!("published port {port}/{protocol} could not be reserved on this host: {reason}")
 }
 
-/// Binds without listening, for both IP versions if the host has them. SCTP ports are not reserved. `kept` is the
-/// socket that the relay has kept for an earlier daemon.
-fn bind_port((protocol, port): Port, leg: &str, kept: Option<Arc<OwnedFd>>) -> io::Result<Option<ReservedPort>> {
+/// Binds without listening, for both IP versions if the host has them. SCTP ports are not reserved. `kept` has the
+/// sockets that the relay has kept for an earlier daemon.
+fn bind_port((protocol, port): Port, leg: &str, kept: [Option<Arc<OwnedFd>>; 2]) -> io::Result<Option<ReservedPort>> {
+    let [kept, kept_four] = kept;
     let (six, four) =
         (SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
     // An IP version may be missing, but a taken port is an error.
@@ -153,18 +173,20 @@ fn bind_port((protocol, port): Port, leg: &str, kept: Option<Arc<OwnedFd>>) -> i
                 Some(kept) => kept,
                 None => Arc::new(there(bind_stream(six))?.map_or_else(|| bind_stream(four), Ok)?),
             };
-            Ok(Some(ReservedPort { relayed: Some(socket), plan: None, _four: None }))
+            Ok(Some(ReservedPort { relayed: Some(socket), plan: None, four: None }))
         }
         // Two sockets, since one for both IP versions could not refuse the datagrams of only one.
         Protocol::Udp => {
-            let _four = Some(bind_datagrams(four)?);
-            // Nobody reads it, so a datagram that no rule translates must be refused.
-            _four.iter().for_each(|socket| refuse_datagrams(socket, leg));
+            let four = match kept_four {
+                Some(kept) => kept,
+                // Nobody reads it yet, so a datagram that no rule translates must be refused.
+                None => Arc::new(bind_datagrams(four).inspect(|socket| refuse_datagrams(socket, leg))?),
+            };
             let relayed = match kept {
                 Some(kept) => Some(kept),
                 None => there(bind_datagrams(six))?.inspect(|socket| refuse_datagrams(socket, leg)).map(Arc::new),
             };
-            Ok(Some(ReservedPort { relayed, plan: None, _four }))
+            Ok(Some(ReservedPort { relayed, plan: None, four: Some(four) }))
         }
         Protocol::Sctp => Ok(None),
     }

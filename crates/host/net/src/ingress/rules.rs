@@ -200,9 +200,10 @@ impl MeshRules {
     }
 }
 
-/// Returns whether the kernel forwards the port's connections. It cannot add a PROXY protocol header.
+/// Returns whether the kernel forwards the port's connections. It cannot add a PROXY protocol header, and most hosts'
+/// firewalls forward nothing from one outside machine to another.
 fn is_translated(protocol: Protocol, plan: &MeshPort) -> bool {
-    protocol != Protocol::Tcp || !plan.proxy_protocol
+    plan.outside.is_empty() && (protocol != Protocol::Tcp || !plan.proxy_protocol)
 }
 
 fn map_name(protocol: Protocol) -> String {

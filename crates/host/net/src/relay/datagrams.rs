@@ -1,17 +1,17 @@
-//! Relay of UDP datagrams from IPv6 ports of the host to IPv4 backends, which no rule can translate. As with Docker's
+//! Relay of UDP datagrams from ports of the host to IPv4 backends, where no rule translates them. As with Docker's
 //! userland proxy, the backend sees the host as its client. The client gets answers from the address that it wrote to.
 //!
 //! A client keeps its backend while datagrams flow and the port still has that backend.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, sendmsg, setsockopt, sockopt,
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
 };
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -31,8 +31,8 @@ const DATAGRAM: usize = 65_536;
 /// A client and the host's address that it writes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
-    client: SocketAddrV6,
-    host: Ipv6Addr,
+    client: SocketAddr,
+    host: IpAddr,
     /// Index of the interface for link-local addresses, otherwise 0.
     link: u32,
 }
@@ -42,10 +42,14 @@ struct Client {
     queue: mpsc::Sender<Vec<u8>>,
 }
 
-/// Prepares a bound IPv6 socket for [`relay`]. Must be called within a runtime.
+/// Prepares a bound socket for [`relay`]. Must be called within a runtime.
 pub(super) fn prepare(socket: OwnedFd) -> io::Result<UdpSocket> {
-    setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
     let socket = std::net::UdpSocket::from(socket);
+    if socket.local_addr()?.is_ipv6() {
+        setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
+    } else {
+        setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?;
+    }
     socket.set_nonblocking(true)?;
     UdpSocket::from_std(socket)
 }
@@ -53,6 +57,8 @@ pub(super) fn prepare(socket: OwnedFd) -> io::Result<UdpSocket> {
 /// Runs until the sender of `route` is dropped. Each client takes a permit of `permits`; without one its datagrams are
 /// lost.
 pub(super) async fn relay(socket: UdpSocket, mut route: watch::Receiver<Route>, permits: Arc<Semaphore>) {
+    let port = socket.local_addr().map_or(0, |address| address.port());
+    let admits = |route: &Route, flow: &Flow| route.admits(flow.client.ip(), SocketAddr::new(flow.host, port));
     let socket = Arc::new(socket);
     let mut clients: BTreeMap<Flow, Client> = BTreeMap::new();
     let mut tasks = JoinSet::new();
@@ -68,7 +74,7 @@ pub(super) async fn relay(socket: UdpSocket, mut route: watch::Receiver<Route>, 
                     return tasks.shutdown().await;
                 }
                 let route = route.borrow_and_update();
-                clients.retain(|_, entry| route.backends.contains(&entry.backend));
+                clients.retain(|flow, entry| route.backends.contains(&entry.backend) && admits(&route, flow));
             }
             Some(ended) = tasks.join_next() => {
                 if let Ok(flow) = ended && clients.get(&flow).is_some_and(|entry| entry.queue.is_closed()) {
@@ -82,6 +88,9 @@ pub(super) async fn relay(socket: UdpSocket, mut route: watch::Receiver<Route>, 
                 if let Some(entry) = clients.get(&flow).filter(|entry| !entry.queue.is_closed()) {
                     // A full queue loses the datagram.
                     let _ = entry.queue.try_send(datagram);
+                    continue;
+                }
+                if !admits(&route.borrow(), &flow) {
                     continue;
                 }
                 let Ok(place) = Arc::clone(&permits).try_acquire_owned() else {
@@ -152,26 +161,51 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Fl
             let mut parts = [IoSliceMut::new(buffer)];
             let fd = socket.as_raw_fd();
             let flags = MsgFlags::MSG_DONTWAIT;
-            let message = recvmsg::<SockaddrIn6>(fd, &mut parts, Some(&mut control), flags)?;
-            let to = message.cmsgs()?.find_map(|control| match control {
-                ControlMessageOwned::Ipv6PacketInfo(info) => Some(info),
-                _ => None,
+            let message = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control), flags)?;
+            let to = message.cmsgs()?.find_map(|control| destination(&control));
+            let client = message.address.and_then(|address| {
+                let six = address.as_sockaddr_in6().copied().map(SocketAddr::from);
+                six.or_else(|| address.as_sockaddr_in().copied().map(SocketAddr::from))
             });
-            let (Some(client), Some(to)) = (message.address, to) else { return Err(io::ErrorKind::InvalidData.into()) };
-            let host = Ipv6Addr::from(to.ipi6_addr.s6_addr);
-            let link = if host.is_unicast_link_local() { to.ipi6_ifindex } else { 0 };
-            Ok((message.bytes, Flow { client: client.into(), host, link }))
+            let (Some(client), Some((host, link))) = (client, to) else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
+            Ok((message.bytes, Flow { client, host, link }))
         })
         .await
 }
 
+/// Returns [`Flow::host`] and [`Flow::link`].
+fn destination(control: &ControlMessageOwned) -> Option<(IpAddr, u32)> {
+    match control {
+        // The two differ in a broadcast, of which every host would pass on a copy.
+        ControlMessageOwned::Ipv4PacketInfo(info) if info.ipi_addr.s_addr == info.ipi_spec_dst.s_addr => {
+            Some((info.ipi_spec_dst.s_addr.to_ne_bytes().into(), 0))
+        }
+        ControlMessageOwned::Ipv6PacketInfo(info) => {
+            let host = Ipv6Addr::from(info.ipi6_addr.s6_addr);
+            Some((host.into(), if host.is_unicast_link_local() { info.ipi6_ifindex } else { 0 }))
+        }
+        _ => None,
+    }
+}
+
 /// Sends from the address that the client wrote to: it may accept answers from no other.
 fn answer(socket: &UdpSocket, flow: &Flow, datagram: &[u8]) -> io::Result<()> {
-    let from = libc::in6_pktinfo { ipi6_addr: libc::in6_addr { s6_addr: flow.host.octets() }, ipi6_ifindex: flow.link };
-    let parts = [IoSlice::new(datagram)];
-    let control = [ControlMessage::Ipv6PacketInfo(&from)];
-    let fd = socket.as_raw_fd();
-    let to = SockaddrIn6::from(flow.client);
-    sendmsg(fd, &parts, &control, MsgFlags::MSG_DONTWAIT, Some(&to))?;
+    let to = SockaddrStorage::from(flow.client);
+    let send = |from: ControlMessage<'_>| {
+        sendmsg(socket.as_raw_fd(), &[IoSlice::new(datagram)], &[from], MsgFlags::MSG_DONTWAIT, Some(&to))
+    };
+    match flow.host {
+        IpAddr::V4(host) => {
+            let address = libc::in_addr { s_addr: u32::from_ne_bytes(host.octets()) };
+            let from = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: address, ipi_addr: address };
+            send(ControlMessage::Ipv4PacketInfo(&from))?
+        }
+        IpAddr::V6(host) => {
+            let address = libc::in6_addr { s6_addr: host.octets() };
+            send(ControlMessage::Ipv6PacketInfo(&libc::in6_pktinfo { ipi6_addr: address, ipi6_ifindex: flow.link }))?
+        }
+    };
     Ok(())
 }

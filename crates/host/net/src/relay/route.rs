@@ -1,9 +1,10 @@
 //! Routes of relayed ports, and the choice of a client's backend. It works like the rules that balance all others.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use skep_model::kubernetes::policies::AddressRange;
 use skep_model::service::Protocol;
 
 /// Backends tried for one connection.
@@ -51,6 +52,12 @@ pub(crate) struct Route {
     pub(crate) loopback_only: bool,
     /// Interface for [`super::refuse_datagrams`].
     pub(crate) mesh_leg: Option<String>,
+    /// Only these clients are served. The mesh's rules say so too, but other programs can remove those.
+    #[serde(default)]
+    pub(crate) clients: Option<Vec<AddressRange>>,
+    /// Unless empty, clients are served only at these addresses of the host.
+    #[serde(default)]
+    pub(crate) addresses: Vec<Ipv4Addr>,
 }
 
 impl Route {
@@ -63,7 +70,20 @@ impl Route {
             proxy_protocol: false,
             loopback_only: false,
             mesh_leg: None,
+            clients: None,
+            addresses: Vec::new(),
         }
+    }
+
+    /// Whether to serve a client that has called this host at `called`.
+    pub(super) fn admits(&self, client: IpAddr, called: SocketAddr) -> bool {
+        let called = SocketAddr::new(called.ip().to_canonical(), called.port());
+        let has_client =
+            |range: &AddressRange| matches!(client.to_canonical(), IpAddr::V4(client) if range.contains(client));
+        let is_allowed = self.clients.as_ref().is_none_or(|ranges| ranges.iter().any(has_client));
+        let is_open_here = self.addresses.is_empty() || self.addresses.iter().any(|address| called.ip() == *address);
+        // A backend that is the port itself would be called without end.
+        is_allowed && is_open_here && !self.backends.contains(&called)
     }
 
     /// Returns the backends to try for one connection, in order.
@@ -96,12 +116,25 @@ fn hash_of(client: IpAddr) -> usize {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::net::Ipv4Addr;
 
     use super::*;
 
     fn backend(last: u8) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, last], 80))
+    }
+
+    #[test]
+    fn a_route_admits_only_its_clients_at_its_addresses_and_never_itself() {
+        let allowed = Ipv4Addr::new(192, 0, 2, 7);
+        let mut route = Route::new(Owner::Mesh, Protocol::Tcp, vec![backend(1)]);
+        assert!(!route.admits(allowed.into(), "[::ffff:127.0.0.1]:80".parse().unwrap()));
+        route.clients = Some(vec![AddressRange { first: allowed, last: allowed }]);
+        route.addresses = vec![Ipv4Addr::new(127, 0, 0, 2)];
+        assert!(route.admits(allowed.to_ipv6_mapped().into(), backend(2)));
+        assert!(!route.admits(allowed.into(), backend(3)));
+        for other in ["192.0.2.8", "2001:db8::7"] {
+            assert!(!route.admits(other.parse().unwrap(), backend(2)));
+        }
     }
 
     #[test]

@@ -131,6 +131,10 @@ pub(super) async fn relay(
             }
         };
         let route = routes.borrow();
+        if !client.local_addr().is_ok_and(|called| route.admits(from.ip(), called)) {
+            let _ = client.set_zero_linger();
+            continue;
+        }
         let Some(entry) = Entry::new(&connections, &name, route.owner) else {
             if !std::mem::replace(&mut is_full, true) {
                 tracing::warn!("too many relayed connections on published ports; resetting new ones");

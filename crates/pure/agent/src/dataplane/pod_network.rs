@@ -75,6 +75,7 @@ pub(super) fn mesh_ports(
         };
         let mesh_port = |port: &ClusterPort| MeshPort {
             ring: ring_of(set, self_node, service, port, &reach),
+            outside: outside_backends(set, service, port),
             affinity_seconds: spec.affinity_seconds,
             clients: spec.source_ranges.clone(),
             ..MeshPort::default()
@@ -99,6 +100,17 @@ pub(super) fn mesh_ports(
     ports
 }
 
+/// The listed backends that are neither pods nor hosts.
+fn outside_backends(set: &AssignmentSet, service: &ResolvedService, port: &ClusterPort) -> Vec<Backend> {
+    let ready = service.backends.iter().filter(|backend| backend.is_ready);
+    let subnet = pod_subnet(set);
+    let listed = ready.filter(|backend| service.spec.relays(backend, port.protocol, subnet));
+    let outside = listed.filter(|backend| host_pods::host_of(set, backend).is_none());
+    outside
+        .filter_map(|backend| Some(Backend { address: backend.address, port: *backend.ports.get(&port.name)? }))
+        .collect()
+}
+
 /// A published port on which a pod of this host listens itself. The pod has the socket, and gets all connections.
 fn port_of_host_pod(set: &AssignmentSet, self_node: &NodeId, service: &ResolvedService, port: u16) -> MeshPort {
     let leg = set.nodes.get(self_node).and_then(|node| node.ingress_address);
@@ -108,11 +120,15 @@ fn port_of_host_pod(set: &AssignmentSet, self_node: &NodeId, service: &ResolvedS
     MeshPort { ring, clients, is_ceded: true, ..MeshPort::default() }
 }
 
+fn pod_subnet(set: &AssignmentSet) -> Option<Ipv4Net> {
+    set.networks.values().find(|network| network.spec.name == POD_NETWORK)?.spec.subnet
+}
+
 /// The addresses of the hosts and their pods.
 fn cluster_ranges(set: &AssignmentSet) -> Vec<AddressRange> {
     let hosts = set.nodes.values().map(|node| node.vtep).chain([Ipv4Addr::LOCALHOST]);
-    let pod_network = set.networks.values().find(|network| network.spec.name == POD_NETWORK);
-    let subnets = hosts.map(Ipv4Net::from).chain(pod_network.and_then(|network| network.spec.subnet));
+
+    let subnets = hosts.map(Ipv4Net::from).chain(pod_subnet(set));
     subnets.map(|subnet| AddressRange { first: subnet.network(), last: subnet.broadcast() }).collect()
 }
 

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 use skep_control::pod_network::pod_at;
 use skep_kubeapi::Status;
-use skep_model::kubernetes::services::{ClusterService, FixedBackends, ServiceBackend};
-use skep_store::Format;
+use skep_model::kubernetes::services::{FixedBackends, ServiceBackend};
+use skep_store::{Format, View};
 
 use super::ports::{key_of, number};
 use crate::json::Json;
@@ -88,27 +88,15 @@ fn put(write: &mut Write<'_>, key: &str, field: &str, entries: &[Entry<'_>]) -> 
         let hostname = entry.hostname.text().to_lowercase();
         backends.push(ServiceBackend { address, task, node: None, hostname, is_ready: true, ports });
     }
-    let service = Vec::from_iter(key.split('/').take(2)).join("/");
-    if let Some(service) = view.get::<ClusterService>(&service) {
-        warn_of_unpublished(write, service.spec, &backends);
-    }
     write.put(key, FixedBackends(backends));
     Ok(())
 }
 
-/// Warns of the stored backends of the Service `key` that its published ports do not reach.
-pub(super) fn check_published(write: &mut Write<'_>, key: &str, service: &ClusterService) {
-    let (view, of_slice) = (write.view, format!("{key}/"));
-    for listed in view.all::<FixedBackends>().filter(|listed| listed.name == key || listed.name.starts_with(&of_slice))
-    {
-        warn_of_unpublished(write, service, &listed.spec.0);
-    }
-}
-
-fn warn_of_unpublished(write: &mut Write<'_>, service: &ClusterService, backends: &[ServiceBackend]) {
-    if service.is_published() && backends.iter().any(|backend| backend.task.is_none()) {
-        write.warn("node ports and load balancers lead only to pods: publish others with an Ingress or a TCPRoute");
-    }
+/// Whether an admin has listed a backend for the Service `key` that is no pod of its namespace.
+pub(super) fn has_foreign_backend(view: &View, key: &str) -> bool {
+    let of_slice = format!("{key}/");
+    let lists = view.all::<FixedBackends>().filter(|listed| listed.name == key || listed.name.starts_with(&of_slice));
+    lists.flat_map(|listed| &listed.spec.0).any(|backend| backend.task.is_none())
 }
 
 fn is_usable(address: &Ipv4Addr) -> bool {

@@ -95,14 +95,21 @@ pub(crate) fn problems(view: &View) -> Vec<(ObjectName, &'static str, String)> {
         let has_joined = task.zip(view.ingress_network()).is_some_and(|(task, ingress)| task.joins(&ingress.id));
         backend.is_ready && !has_joined && view.nodes().all(|node| node.status.vtep() != Some(backend.address))
     };
+    let pod_subnet = view.pod_network().and_then(|network| network.spec.subnet);
     let mut found = Vec::new();
     for (key, service) in Services::of(view).0.iter().filter(|(_, service)| service.spec.is_published()) {
         let Some(name) = ObjectName::parse(&format!("services/{key}")) else { continue };
         found.extend(service.obstacle.clone().map(|why| (name.clone(), "PortInUse", why)));
-        if let Some(ServiceBackend { address, .. }) = service.backends.iter().find(is_outside_mesh) {
-            let why = format!(
-                "published ports do not lead to {address}: it is no host and no pod of this namespace, or the network ingress is full"
-            );
+        let spec = &service.spec;
+        let is_relayed =
+            |backend: &ServiceBackend| spec.ports.iter().all(|port| spec.relays(backend, port.protocol, pod_subnet));
+        if let Some(backend) = service.backends.iter().filter(is_outside_mesh).find(|backend| !is_relayed(backend)) {
+            let reason = match backend.task {
+                Some(_) => "the network ingress is full",
+                None if spec.is_local_outside => "externalTrafficPolicy is Local",
+                None => "they lead to this namespace's pods, and by TCP and UDP to other machines",
+            };
+            let why = format!("published ports do not lead to {}: {reason}", backend.address);
             found.push((name, "NotInMesh", why));
         }
     }

@@ -92,7 +92,6 @@ impl Kind for Services {
         }
         exposure::compile(write, object, &mut service)?;
         check_new_ports(write, &key, &service)?;
-        listed::check_published(write, &key, &service);
         crate::routes::note_external_name(write, &key, &service);
         write.put(&key, service);
         Ok(())
@@ -137,6 +136,11 @@ fn check_new_ports(write: &mut Write<'_>, key: &str, service: &ClusterService) -
     };
     if is_redirected && service.is_published() && has_host_pods() {
         write.needs_right_to_publish("new targets of a published port, beside pods on the host's network");
+    }
+    let is_widened =
+        view.get::<ClusterService>(key).is_some_and(|old| old.spec.is_local_outside && !service.is_local_outside);
+    if (is_redirected || is_widened) && service.is_published() && listed::has_foreign_backend(view, key) {
+        write.needs_right_to_publish("new targets of a published port, beside backends that an admin has listed");
     }
     let held = view.get::<ClusterService>(key).map(|stored| published(stored.spec));
     for port @ (protocol, number) in

@@ -157,6 +157,12 @@ impl ClusterPort {
 }
 
 impl ClusterService {
+    /// Whether the published ports lead to this backend through the hosts' relay, unless it is a host itself.
+    pub fn relays(&self, backend: &ServiceBackend, protocol: Protocol, pod_subnet: Option<Ipv4Net>) -> bool {
+        let is_machine = backend.task.is_none() && !pod_subnet.is_some_and(|subnet| subnet.contains(&backend.address));
+        is_machine && !self.is_local_outside && protocol != Protocol::Sctp
+    }
+
     pub fn selects(&self, labels: &Labels) -> bool {
         !self.selector.is_empty() && self.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
     }

@@ -384,3 +384,37 @@ fn vxlan_frames_are_not_tracked_as_connections() {
     udp_socket(&hosts[0].namespace).send_to(b"tracked", (hosts[2].underlay, 4790)).unwrap();
     assert_eq!([0, 2].map(tracked), [1, 1]);
 }
+
+#[test]
+fn a_udp_client_follows_its_port_from_a_task_to_an_outside_machine_and_back() {
+    let world = World::new();
+    let hosts = Vec::from_iter((1..=3).map(|last| world.host(last, SourceMode::Preserve)));
+    let plans = plans(&Vec::from_iter(&hosts), &[31]);
+    world.apply(&hosts[2], &plans[2]);
+    // Without a port, the relay does not start yet.
+    let mut without_ports = plans[0].clone();
+    without_ports.ingress.as_mut().unwrap().ports.clear();
+    world.apply(&hosts[0], &without_ports);
+    let (task, machine, client) = (world.task(&hosts[2], 31), world.outside(8), world.outside(9));
+    let _servers = [Server::start(&task.namespace, 80, "task"), Server::start(&machine, 80, "machine")];
+    let to_task = plans[0].clone();
+    let mut to_machine = to_task.clone();
+    let outside = vec![Backend { address: Ipv4Addr::new(192, 168, 50, 8), port: 80 }];
+    to_machine
+        .ingress
+        .as_mut()
+        .unwrap()
+        .ports
+        .insert((Protocol::Udp, 8080), MeshPort { outside, ..MeshPort::default() });
+    let socket = udp_socket(&client);
+    for (plan, answer) in [(&to_task, "task 192.168.50.9"), (&to_machine, "machine 192.168.50.1")].repeat(2) {
+        // The relay's threads inherit the namespace of the thread that starts them.
+        let dataplane = &hosts[0].dataplane;
+        let report = hosts[0].namespace.run(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+            runtime.block_on(dataplane.apply(&Arc::new(plan.clone())))
+        });
+        assert_eq!(report.unwrap().failures, Vec::<String>::new());
+        assert_eq!(ask_udp_with(&socket, hosts[0].underlay, 8080).unwrap(), answer);
+    }
+}
