@@ -77,6 +77,8 @@ pub struct Reader {
     pub name: String,
     pub role: Role,
     pub reads: Format,
+    /// False for a worker that has had no session with this leader, and may read more.
+    pub has_reported: bool,
 }
 
 /// A name as serde has it (`Type.field`, `Enum::Value` or `Enum::Value.field`), and the formats that it needs.
@@ -237,14 +239,19 @@ impl fmt::Display for Format {
 /// since such data was first `written`.
 pub fn may_write(needed: Needs, written: Needs, hosts: impl IntoIterator<Item = Reader>) -> Result<(), Refused> {
     let is_too_old = |host: &Reader| needed.of(host.role) > host.reads.max(written.of(host.role));
-    let older: Vec<String> = hosts.into_iter().filter(is_too_old).map(|host| host.name).collect();
+    let older = Vec::from_iter(hosts.into_iter().filter(is_too_old));
     if older.is_empty() {
         return Ok(());
     }
     let hosts = if needed.workers > written.workers { "host" } else { "manager" };
+    let names = Vec::from_iter(older.iter().map(|host| host.name.as_str())).join(", ");
+    let advice = if older.iter().any(|host| host.has_reported) {
+        format!("upgrade {names} first")
+    } else {
+        format!("the leader has yet to hear from {names}. Try again in a moment, or else upgrade {names} first")
+    };
     Err(Refused::Precondition(format!(
-        "this needs a newer release of skep on every {hosts} of the swarm: upgrade {} first (state format {})",
-        older.join(", "),
+        "this needs a newer release of skep on every {hosts} of the swarm: {advice} (state format {})",
         needed.managers
     )))
 }

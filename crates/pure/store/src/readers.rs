@@ -27,7 +27,9 @@ impl Readers {
                 Some(manager) => (Role::Manager, self.managers.get(&manager.raft_id)),
                 None => (Role::Worker, self.nodes.get(&node.id)),
             };
-            Reader { name: node.description.hostname.clone(), role, reads: reads.copied().unwrap_or_default() }
+            let has_reported = role == Role::Manager || reads.is_some();
+            let reads = reads.copied().unwrap_or_default();
+            Reader { name: node.description.hostname.clone(), role, reads, has_reported }
         })
     }
 
@@ -36,6 +38,10 @@ impl Readers {
         let is_meant = |node: &&Arc<Node>| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id);
         let name = view.nodes().find(is_meant).map_or_else(String::new, |node| node.description.hostname.clone());
         let reads = self.managers.get(&raft_id).copied().unwrap_or_default();
-        may_write(Needs::of_managers(needed), view.needs(), [Reader { name, role: Role::Manager, reads }])
+        may_write(
+            Needs::of_managers(needed),
+            view.needs(),
+            [Reader { name, role: Role::Manager, reads, has_reported: true }],
+        )
     }
 }

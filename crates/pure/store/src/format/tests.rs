@@ -178,6 +178,7 @@ fn hosts(formats: &[u8]) -> Vec<Reader> {
         name: format!("host{number}"),
         role: if number == 0 { Role::Manager } else { Role::Worker },
         reads: Format(*format),
+        has_reported: true,
     };
     formats.iter().enumerate().map(reader).collect()
 }
@@ -229,4 +230,12 @@ fn batches_and_snapshots_carry_the_format_they_need() {
     let bytes = store.encode().unwrap();
     assert!(Store::decode_up_to(&bytes, Format(1)).unwrap_err().to_string().contains("state format 2"));
     assert_eq!(Store::decode_up_to(&bytes, Format(2)).unwrap(), store);
+}
+
+#[test]
+fn a_worker_that_has_not_reported_is_not_blamed_for_its_release() {
+    let mut hosts = hosts(&[2, 1]);
+    hosts[1].has_reported = false;
+    let refused = may_write(Needs::of_all(Format(2)), Needs::of_all(Format(1)), hosts).unwrap_err().to_string();
+    assert!(refused.contains("has yet to hear from host1. Try again"), "{refused}");
 }

@@ -131,6 +131,7 @@ impl Transport for Link {
                 name: format!("manager{raft_id}"),
                 role: skep_model::node::Role::Manager,
                 reads: *reads,
+                has_reported: true,
             })
             .collect()
     }
