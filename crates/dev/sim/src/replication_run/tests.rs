@@ -271,3 +271,33 @@ fn two_volumes_on_different_nodes_are_converted_and_gathered() {
     assert_eq!(holders(&world), [home, second, home, second]);
     assert!(runs_on(&world, home));
 }
+
+#[test]
+fn a_conversion_outlasts_missed_heartbeats() {
+    let mut world = swarm(1, 1, 2);
+    world.ask_leader(create(&database(&["data"], &[])));
+    settle(&mut world);
+    let status = |world: &World| world.log.view(MANAGER).get::<Volume>(VOLUME).unwrap().status.clone();
+    let home = status(&world).home.node().unwrap().clone();
+    world.fault(Fault::Isolate { host: host_of(&home) });
+    world.ask_leader(Wish::Label { name: SERVICE.to_owned(), label: COPIES_LABEL, value: Some("2") });
+    wait_until(&mut world, "the conversion begins", |world| status(world).replication.conversion.is_some());
+    let begun = status(&world).replication.conversion;
+    wait_until(&mut world, "the home is down", |world| world.log.view(MANAGER).is_down(&home));
+    world.run_for(5 * SECOND);
+    assert_eq!(status(&world).replication.conversion, begun);
+    settle(&mut world);
+}
+
+#[test]
+fn a_drained_host_keeps_its_copy_until_the_task_runs_elsewhere() {
+    let (mut world, host, second) = in_sync();
+    world.ask_leader(Wish::Availability { host, availability: Availability::Drain });
+    while !runs_on(&world, second) {
+        assert!(matches!(pairs(&world)[0].phase, PairPhase::InSync | PairPhase::HandingOver));
+        assert!(world.violation.is_none() && world.now < BOUND);
+        world.run_for(SECOND / 1000);
+    }
+    settle(&mut world);
+    assert!(!holders(&world).contains(&host));
+}
