@@ -62,6 +62,8 @@ fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
     swarm.sh("mkdir other; skep backup target set $PWD/other; skep backup now; docker tag busybox other").ok();
     swarm.await_status("data protected @yearly");
     swarm.soon("docker service update -d --no-resolve-image --image other db", "only `skep deploy` takes one first");
+    let relabel = "docker service update -d --label-add note=1 db 2>&1 | grep 'new image' || echo no-warning";
+    swarm.soon(relabel, "no-warning");
     swarm.await_idle();
     swarm.sh("docker service rm job; skep settings set alerts.delay=1s; skep backup target set $PWD/other --schedule off").ok();
     swarm.soon("skep alert ls", "backup-unscheduled");

@@ -105,11 +105,12 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
-    pitfalls.extend(super::protections::warn_of_new_image(request.view, service, &spec));
     second_writer::check_order(Some(present), &spec)?;
     second_writer::check_more_pods(request.view, present, &spec)?;
     pitfalls.extend(changed_mounts::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
+    pitfalls.extend(super::protections::warn_of_new_image(request.view, service, &spec));
+
     let is_overtaken = pods::is_overtaken_by_templates(service, version);
     if is_overtaken
         && *present == (ServiceSpec { version_before_templates: present.version_before_templates, ..spec.clone() })
