@@ -40,10 +40,11 @@ impl Written {
     }
 }
 
-/// Returns nothing unless the spec or the live service has the label.
+/// Returns nothing unless the spec or the live service has the label, or a volume has two copies without it.
 fn written(view: &View, spec: &ServiceSpec) -> Vec<Written> {
     let live = view.service_named(&spec.name);
-    if !has_label(spec) && !live.is_some_and(|live| has_label(&live.spec)) {
+    let has_replicated = spec.task.mounts().any(|mount| is_replicated(view, &mount.source));
+    if !has_replicated && !has_label(spec) && !live.is_some_and(|live| has_label(&live.spec)) {
         return Vec::new();
     }
     let slots = match spec.mode {
@@ -96,7 +97,13 @@ fn refusal(name: &str, reason: &str) -> Denied {
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let all = written(view, spec);
+    let has_new_constraint = view
+        .service_named(&spec.name)
+        .is_some_and(|live| spec.task.constraints().any(|new| live.spec.task.constraints().all(|old| old != new)));
     for data in &all {
+        if has_new_constraint && data.asked != Asked::OneCopy && is_replicated(view, &data.name) {
+            check_constraints(view, spec).map_err(|reason| refusal(&data.name, &reason))?;
+        }
         let Some(wish) = data.wish() else { continue };
         let refuse = |reason: String| refusal(&data.name, &reason);
         if !data.had_wish() && !is_replicated(view, &data.name) {
@@ -129,13 +136,17 @@ fn check_nodes(view: &View, spec: &ServiceSpec, name: &str) -> std::result::Resu
     if is_homeless(view, name) {
         return Err(format!("it has a driver, options or a copy on each node; give its mount {COPIES_LABEL}=1"));
     }
-    let constraints = spec.task.constraints().filter_map(|text| text.parse::<Constraint>().ok());
-    let checks = Vec::from_iter(constraints.map(Check::from));
-    check_hosts_for_copies(view, |node| checks.iter().all(|check| check.holds(node)))?;
+    check_constraints(view, spec)?;
     match home(view, name).and_then(|home| unfit_for_copies(view, home)) {
         Some(reason) => Err(format!("{reason}. Or take the data from there first with `skep volume move {name} NODE`")),
         None => Ok(()),
     }
+}
+
+fn check_constraints(view: &View, spec: &ServiceSpec) -> std::result::Result<(), String> {
+    let constraints = spec.task.constraints().filter_map(|text| text.parse::<Constraint>().ok());
+    let checks = Vec::from_iter(constraints.map(Check::from));
+    check_hosts_for_copies(view, |node| checks.iter().all(|check| check.holds(node)))
 }
 
 fn check_size(view: &View, name: &str, wish: CopiesWish) -> std::result::Result<(), String> {

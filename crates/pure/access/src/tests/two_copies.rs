@@ -155,3 +155,20 @@ fn an_undo_takes_the_copy_of_the_home_although_the_second_was_set_aside_later() 
     swarm.ask(ADMIN, &undo).unwrap();
     assert!(swarm.goes_on_with("n1"));
 }
+
+#[test]
+fn a_new_constraint_must_leave_two_hosts_for_the_copies() {
+    let mut swarm = shop();
+    swarm.install_drbd("n1");
+    swarm.install_drbd("n2");
+    let constrained = |text: &str| {
+        web("shop", |spec| {
+            add_mount(spec, DATA);
+            spec.task.placement.get_or_insert_default().constraints.push(text.into());
+        })
+    };
+    swarm.deploy(ADMIN, replicated(|_| ())).unwrap();
+    swarm.pair(PairPhase::InSync);
+    swarm.deploy(ADMIN, constrained("node.hostname!=n3")).unwrap();
+    swarm.refuses(&swarm.deployment(constrained("node.hostname==n1")), "constraints");
+}
