@@ -106,6 +106,15 @@ pub fn nearly_full(view: &View, pair: &Pair) -> Option<(String, String)> {
     Some((format!("{share}% of its {} are used.", format_bytes(pair.bytes)), advice))
 }
 
+/// Advice for a home whose daemon is silent while its kernel still replicates.
+pub fn advice_on_mute_home(is_other_copy_whole: bool) -> &'static str {
+    if is_other_copy_whole {
+        "start skep there, or switch that host off"
+    } else {
+        "start skep there, and keep that host on, because the other copy cannot take over yet"
+    }
+}
+
 pub fn is_frozen(view: &View, pair: &Pair) -> bool {
     device_of(view, &pair.home).is_some_and(|device| device.is_frozen)
 }

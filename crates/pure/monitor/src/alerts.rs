@@ -1,5 +1,6 @@
 //! Decides which problems are alerts.
 
+use crate::volumes::replication::{ALONE, CATCHING_UP};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -228,7 +229,7 @@ pub fn failing_loops(loops: &BTreeMap<&str, LoopStatus>, settings: &Settings, no
 /// Returns kinds and texts.
 fn replication_problems(name: &str, row: &ReplicationRow) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
-    if row.failing || row.state == crate::volumes::replication::CATCHING_UP {
+    if row.failing || [ALONE, CATCHING_UP].contains(&row.state.as_str()) {
         found.push(("volume-copies", format!("Volume {name} is at risk. {}", row.summary)));
     }
     if !row.filling.is_empty() {

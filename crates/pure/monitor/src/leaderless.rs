@@ -1,7 +1,7 @@
 //! Takes back good news while the swarm has no leader. Nobody checks sites or records the end of tasks then.
 
 use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::overview::{Health, Overview, Tone};
+use skep_model::overview::{Health, Overview, Tone, VolumeRow};
 
 const REASON: &str = "The swarm has no leader, so nothing is checked, and this is the last known state.";
 
@@ -11,7 +11,17 @@ pub fn doubt_state(health: &mut Health) {
     }
 }
 
+/// A replicated volume may have frozen since its last report.
+pub fn doubt_volume(volume: &mut VolumeRow) {
+    if let Some(replication) = &mut volume.replication {
+        replication.summary = format!("{REASON} {}", replication.summary);
+        (replication.state, replication.failing) = ("unknown".to_owned(), true);
+    }
+    volume.summary = format!("{REASON} {}", volume.summary);
+}
+
 pub fn doubt_overview(overview: &mut Overview) {
+    overview.volumes.values_mut().flatten().for_each(doubt_volume);
     let services = overview.services.values_mut().flatten().map(|row| &mut row.health);
     services.chain(overview.stacks.values_mut().flatten().map(|row| &mut row.health)).for_each(doubt_state);
 }

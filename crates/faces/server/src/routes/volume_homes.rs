@@ -53,7 +53,11 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 fn rows(state: &ServerState) -> Result<Vec<VolumeRow>> {
-    Ok(volumes::rows(&state.node().view_with_homes()?, now()))
+    let mut rows = volumes::rows(&state.node().view_with_homes()?, now());
+    if state.node().managers().leader.is_none() {
+        rows.iter_mut().for_each(skep_monitor::leaderless::doubt_volume);
+    }
+    Ok(rows)
 }
 
 async fn list(State(state): State<ServerState>) -> Result<Json<Vec<VolumeRow>>> {

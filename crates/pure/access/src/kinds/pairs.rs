@@ -9,7 +9,7 @@ use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
 use super::volume_facts::list;
-use crate::block_copies::{MANAGERS_NEEDED, copy_of, goes_on_by_itself, node_name, report};
+use crate::block_copies::{MANAGERS_NEEDED, advice_on_mute_home, copy_of, goes_on_by_itself, node_name, report};
 
 /// The host's newest block copy of the volume that is not set aside, or the one with `key`.
 pub(super) fn live_copy<'a>(
@@ -61,9 +61,9 @@ pub(super) fn check_is_stuck(view: &View, volume: &Stored<'_, Volume>) -> Result
             copy.device.is_some_and(|device| matches!(device.link, PeerLink::Up { is_peer_primary: true, .. }));
         if is_written && !view.is_node_lost(&node.id) {
             return Err(format!(
-                "the copy on {} is still connected to a host that may write to it; start skep there, or switch that \
-                 host off",
-                node.description.hostname
+                "the copy on {} is still connected to a host that may write to it; {}",
+                node.description.hostname,
+                advice_on_mute_home(copy.device.is_some_and(|device| device.disk.is_whole()))
             ));
         }
     }

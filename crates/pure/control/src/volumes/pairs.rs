@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_access::block_copies::{JOINS_TOLERATED, copy_of, is_frozen};
+use skep_access::block_copies::{JOINS_TOLERATED, advice_on_mute_home, copy_of, goes_on_by_itself, is_frozen};
 use skep_model::resource::Stored;
 use skep_model::volume::Volume;
 use skep_model::volume::replication::labels::{Asked, MIN_COPIES_LABEL};
@@ -131,9 +131,10 @@ fn reason_of_pair(view: &View, volume: &Record, pair: &Pair) -> Option<String> {
     let is_still_connected =
         of_second.is_some_and(|copy| copy.device.is_some_and(|device| device.peer_disk().is_some()));
     if is_home_lost && is_still_connected {
+        let advice = advice_on_mute_home(goes_on_by_itself(view, pair));
         return Some(format!(
             "{home}, the home of the volume {name}, does not answer, but its copy is still connected and may be \
-             written; start skep there, or switch that host off"
+             written; {advice}"
         ));
     }
     if is_home_lost || pair.phase.is_undecided() {
@@ -197,7 +198,16 @@ fn doubt(view: &View, name: &str, pair: &Pair) -> String {
             node_reference(view, &side.node)
         ),
         None => {
-            format!("no whole copy of the volume {name} is at hand: {absences}; bring it back, or restore a backup")
+            let is_home_enough = matches!(pair.phase, PairPhase::Alone) || pair.second.as_ref().is_some_and(is_behind);
+            let needed = if is_home_enough {
+                format!("the copy on {}", node_name(view, &pair.home.node))
+            } else {
+                "both copies".to_owned()
+            };
+            format!(
+                "no whole copy of the volume {name} is at hand: {absences}; bring {needed} back, or restore a backup. \
+                 `skep volume inspect {name}` lists any older copies"
+            )
         }
     }
 }

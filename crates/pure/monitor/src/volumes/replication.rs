@@ -5,6 +5,7 @@ use std::time::Duration;
 use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen, nearly_full};
 use skep_control::volumes::reason_to_wait;
 use skep_model::Timestamp;
+use skep_model::node::NodeState;
 use skep_model::overview::{BlockCopyRow, ReplicationRow, TakeoverRow};
 use skep_model::resource::Stored;
 use skep_model::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
@@ -16,6 +17,7 @@ use crate::rows::{hostname, report};
 const TAKEOVER_SHOWN: Duration = Duration::from_hours(24);
 
 pub(crate) const CATCHING_UP: &str = "catching-up";
+pub(crate) const ALONE: &str = "alone";
 const OUTLOOK: &str = "If it stays away for some minutes, any other node that fits gets a new copy.";
 const CONVERTING: &str = "converting";
 const UP_TO_DATE: &str = "up-to-date";
@@ -80,20 +82,29 @@ fn stalled(view: &View, volume: &Stored<'_, Volume>, pair: &Pair) -> State {
 fn working(view: &View, pair: &Pair) -> State {
     let home = hostname(view, &pair.home.node);
     let only = format!("Its only valid copy is on {home}.");
-    let Some(node) = pair.second_node() else { return ("alone", true, only) };
+    let Some(node) = pair.second_node() else { return (ALONE, true, only) };
     let (second, is_down) = (hostname(view, node), view.is_node_lost(node));
+    let is_unheard =
+        |side: &&PairSide| view.node(&side.node).is_some_and(|node| node.status.state == NodeState::Unknown);
+    if let Some(side) = pair.sides().find(is_unheard).filter(|_| !is_down && is_in_sync(view, pair)) {
+        let silent = hostname(view, &side.node);
+        return ("unknown", false, format!("Its copies were in sync, but {silent} has yet to report to the leader."));
+    }
     match pair.phase {
         _ if is_down && is_in_sync(view, pair) => (
             "in-sync",
             true,
             format!("{home} reports both copies as in sync, but {second} is down and could not take over."),
         ),
-        _ if is_down => ("alone", true, format!("{only} The other is on {second}, which is down. {OUTLOOK}")),
+        _ if is_down => (ALONE, true, format!("{only} The other is on {second}, which is down. {OUTLOOK}")),
         PairPhase::Growing => ("growing", false, format!("Its copies on {home} and {second} are growing.")),
         _ if is_in_sync(view, pair) => ("in-sync", false, format!("Every synced write is on {home} and {second}.")),
+        PairPhase::CatchingUp if copied_bytes(view, pair).is_none() => {
+            (ALONE, pair.failed_joins > 0, format!("{only} It is trying to reach {second}."))
+        }
         PairPhase::CatchingUp => (CATCHING_UP, false, format!("{only} The copy on {second} is catching up.")),
         _ if is_second_new(view, pair) => (CATCHING_UP, false, format!("{only} A new copy is being made on {second}.")),
-        _ => ("alone", true, format!("{only} The copy on {second} is not connected yet.")),
+        _ => (ALONE, true, format!("{only} The copy on {second} is not connected yet.")),
     }
 }
 

@@ -98,3 +98,40 @@ fn a_service_on_a_frozen_volume_is_not_green() {
     assert!(health.summary.contains("is frozen on n1"), "{health:?}");
     assert_eq!(swarm.alerts(NOW), "volume-copies/data volume-waiting/data");
 }
+
+#[test]
+fn a_report_to_an_earlier_leader_is_not_shown_as_in_sync() {
+    let mut swarm = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0));
+    let status = NodeStatus { state: NodeState::Unknown, ..NodeStatus::default() };
+    swarm.force(Change::SetNodeStatus { node_id: id("n1"), status });
+    assert_eq!((&*swarm.row().replication.unwrap().state, &*swarm.alerts(NOW)), ("unknown", ""));
+}
+
+#[test]
+fn nobody_is_told_to_switch_off_the_only_whole_copy() {
+    let link = PeerLink::Up { peer_disk: DiskState::UpToDate, is_peer_primary: true, behind_bytes: 0 };
+    for (phase, disk, advice) in [
+        (PairPhase::InSync, DiskState::UpToDate, "switch that host off"),
+        (PairPhase::CatchingUp, DiskState::Behind, "keep that host on"),
+    ] {
+        let mut swarm = Swarm::paired(phase, &block_copy(disk, link));
+        let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
+        swarm.force(Change::SetNodeStatus { node_id: id("n1"), status });
+        let summary = swarm.row().replication.unwrap().summary;
+        assert!(summary.contains(advice), "{summary}");
+    }
+}
+
+#[test]
+fn a_copy_without_a_connection_is_not_catching_up() {
+    let swarm = Swarm::paired(PairPhase::CatchingUp, &block_copy(DiskState::UpToDate, PeerLink::Connecting));
+    assert_eq!(swarm.row().replication.unwrap().state, "alone");
+    assert_eq!(swarm.alerts(NOW), "volume-copies/data");
+}
+
+#[test]
+fn no_copies_are_shown_as_in_sync_without_a_leader() {
+    let mut row = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0)).row();
+    crate::leaderless::doubt_volume(&mut row);
+    assert!(row.replication.is_some_and(|copies| copies.failing && copies.state == "unknown"));
+}
