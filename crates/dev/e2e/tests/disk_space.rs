@@ -301,7 +301,9 @@ fn a_peer_that_sends_an_endless_layer_fills_nothing_and_is_shunned() {
     let blob = lab.data_root(1).join("layers").join(layer.trim_start_matches("sha256:")).join("blob");
     let good = std::fs::read(&blob).expect("the blob");
     let context = Context::new(&lab, Protocol::Classic);
-    let layers = || lab.on(2, &["find", &lab.data_root(2).join("layers").display().to_string(), "-maxdepth", "2"]).ok();
+    let folder = lab.data_root(2).join("layers").display().to_string();
+    // An earlier layer may get its mark `synced` meanwhile.
+    let layers = || lab.on(2, &["find", &folder, "-maxdepth", "2", "!", "-name", "synced"]).ok();
     let before = layers();
 
     for (mebibytes, error) in [(100, "is larger than the disk"), (1, "another node sent wrong data")] {

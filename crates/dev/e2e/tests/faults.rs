@@ -78,12 +78,14 @@ fn containers_and_their_logs_survive_kill_9_of_the_daemon() {
     let pids = || lab.docker_words(1, &["inspect", "-f", "{{.State.Pid}}", "count"]).ok();
     let before = pids();
     let tasks = lab.docker(1, "service ps -q web").ok();
+    let answers = || lab.curl(&format!("http://{}:8081/hostname", lab.address(1))).code == 0;
+    eventually(SOON, "the server listens", answers);
     let daemon = lab.on(1, &["cat", "/run/skep.pid"]).ok();
     for _ in 0..3 {
         let now = lab.on(1, &["cat", "/run/skep.pid"]).ok();
         lab.on(1, &["kill", "-9", &now]).ok();
         // The containers answer while no daemon runs.
-        assert_eq!(lab.curl(&format!("http://{}:8081/hostname", lab.address(1))).code, 0);
+        assert!(answers());
         eventually(LATER, "the daemon is back", || {
             lab.docker(1, "ps").code == 0 && lab.on(1, &["cat", "/run/skep.pid"]).stdout.trim() != now
         });
