@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use skep_e2e::shell::Shell;
 use skep_e2e::{Following, Lab, SOON, eventually};
 
 fn host() -> Lab {
@@ -444,4 +445,16 @@ fn a_container_has_the_files_by_which_programs_detect_docker() {
         lab.docker(1, "run --name box --read-only busybox cat /.dockerenv /etc/mtab").ok().starts_with("overlay /")
     );
     assert_eq!(lab.docker(1, "diff box").ok(), "");
+}
+
+#[test]
+fn a_slow_client_gets_the_last_output_of_run_and_exec() {
+    let Some(shell) = Shell::of(host()) else { return };
+    shell.sh("docker run -d --name box -v marks:/marks busybox sleep 1000").ok();
+    for (mark, command) in [("exec", "exec box"), ("run", "run --rm -v marks:/marks busybox")] {
+        let writer = format!("docker {command} sh -c 'yes $(seq 200) | head -c 8000000; touch /marks/{mark}'");
+        // The reader keeps all buffers full, and pauses for longer than the daemon waits after the writer's end.
+        let reader = format!("until docker exec box test -e /marks/{mark}; do head -c 262144; done; sleep 5; cat");
+        assert_eq!(shell.sh(&format!("{writer} | {{ {reader}; }} | wc -c")).ok(), "8000000", "{mark}");
+    }
 }

@@ -596,5 +596,6 @@ pub const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 mod stdio;
 
 pub(crate) use stdio::{
-    AsyncPipe, Hub, StdinSlot, StdinState, asynchronous, read_chunk, read_into, resize, set_first_size, take_output,
+    AsyncPipe, Hub, LAST_CHUNKS, StdinSlot, StdinState, asynchronous, read_chunk, read_into, resize, set_first_size,
+    take_output,
 };

@@ -9,6 +9,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use skep_os::locked;
@@ -21,6 +22,8 @@ use crate::error::{EngineError, Result};
 const CHUNK: usize = 16 * 1024;
 /// Chunks queued for an attached client before the container has to wait for it.
 const ATTACH_QUEUE: usize = 64;
+/// Chunks that the pipes of an ended process can still hold, with a margin. A pipe has up to 1 MiB.
+pub(crate) const LAST_CHUNKS: usize = 256;
 
 /// A pipe or pty that is read or written without blocking.
 pub(crate) type AsyncPipe = AsyncFd<OwnedFd>;
@@ -86,12 +89,14 @@ struct Clients {
     senders: Vec<mpsc::Sender<OutputChunk>>,
     /// Has a token for each stream that a client still reads.
     reading: TaskTracker,
+    /// Cancelled once the process has ended.
+    exited: CancellationToken,
 }
 
 impl Hub {
     /// Returns the output from now on. It counts as read when it is dropped.
     pub(crate) fn subscribe(&self) -> impl Stream<Item = OutputChunk> + Send + use<> {
-        let (sender, receiver) = mpsc::channel(ATTACH_QUEUE);
+        let (sender, receiver) = mpsc::channel(ATTACH_QUEUE + LAST_CHUNKS);
         let mut clients = self.clients();
         clients.senders.push(sender);
         let token = clients.reading.token();
@@ -111,13 +116,21 @@ impl Hub {
     /// Waits for the slowest client, as Docker does, because the output of `docker run` must be complete.
     pub(crate) async fn publish(&self, stream: StdStream, data: Bytes) {
         let senders = self.clients().senders.clone();
+        let exited = self.clients().exited.clone();
         let mut gone = false;
         for sender in senders {
+            // Until the process ends, a part of the queue is kept free for its last output.
+            drop(exited.run_until_cancelled(sender.reserve_many(LAST_CHUNKS)).await);
             gone |= sender.send(OutputChunk { stream, data: data.clone() }).await.is_err();
         }
         if gone {
             self.clients().senders.retain(|s| !s.is_closed());
         }
+    }
+
+    /// Lets the rest of the output be queued for slow clients, so that the run can end without them.
+    pub(crate) fn process_has_exited(&self) {
+        self.clients().exited.cancel();
     }
 
     /// Ends the output of all attached clients.
@@ -127,7 +140,7 @@ impl Hub {
 
     /// Ends the output of all attached clients, and waits until they have everything.
     pub(crate) async fn finish(&self) {
-        let Clients { senders, reading } = std::mem::take(&mut *self.clients());
+        let Clients { senders, reading, .. } = std::mem::take(&mut *self.clients());
         drop(senders);
         reading.close();
         reading.wait().await;

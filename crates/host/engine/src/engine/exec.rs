@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use futures_util::{FutureExt, StreamExt};
 use skep_model::ContainerId;
 use skep_os::{locked, try_blocking};
 use tokio::io::Interest;
@@ -368,32 +370,49 @@ impl Engine {
                 StdStream::Stderr => exec.config.attach_stderr,
                 StdStream::Stdin | StdStream::Stdout => exec.config.attach_stdout || exec.config.tty,
             };
-            let read_all = futures_util::future::join_all(sources.iter().map(|(pipe, stream)| {
-                let sender = sender.clone();
-                let show = wanted(*stream);
-                async move {
-                    while let Some(data) = read_chunk(pipe, bytes::Bytes::copy_from_slice).await {
-                        // A client that disconnects does not stop the process.
-                        if show {
-                            let _ = sender.send(Ok(OutputChunk { stream: *stream, data })).await;
-                        }
-                    }
-                }
-            }));
             let over = async {
                 let _ = progress.wait_for(|p| p.exit_code.is_some()).await;
             };
-            tokio::pin!(read_all, over);
-            tokio::select! {
-                _ = &mut read_all => over.await,
-                () = &mut over => {
-                    let _ = tokio::time::timeout(DRAIN_TIMEOUT, read_all).await;
-                }
-                () = closing.cancelled() => {}
-            }
+            let over = over.shared();
+            let copies = sources
+                .iter()
+                .map(|(pipe, stream)| copy_output(pipe, *stream, wanted(*stream).then_some(&sender), over.clone()));
+            closing.run_until_cancelled(join(join_all(copies), over.clone())).await;
             *locked(&exec.pty) = None;
         });
         Ok(Attached { tty, stdin, output: ReceiverStream::new(receiver).boxed() })
+    }
+}
+
+/// Gives a client, however slow, all that the process has written. One that disconnects does not stop the process.
+async fn copy_output(
+    pipe: &AsyncPipe,
+    stream: StdStream,
+    client: Option<&mpsc::Sender<Result<OutputChunk>>>,
+    exited: impl Future<Output = ()>,
+) {
+    // A chunk has its place in the queue before it is read, so the time limit drops none.
+    let reserve = || async move {
+        let mut place = match client {
+            Some(client) => client.reserve().await.ok(),
+            None => None,
+        };
+        move |data: &[u8]| {
+            if let Some(place) = place.take() {
+                place.send(Ok(OutputChunk { stream, data: Bytes::copy_from_slice(data) }));
+            }
+        }
+    };
+    let copy_all = async { while read_chunk(pipe, reserve().await).await.is_some() {} };
+    tokio::select! {
+        () = copy_all => return,
+        () = exited.then(|()| tokio::time::sleep(DRAIN_TIMEOUT)) => {}
+    }
+    for _ in 0..LAST_CHUNKS {
+        let send = reserve().await;
+        if !matches!(read_into(pipe.get_ref(), send), Ok(Some(()))) {
+            return;
+        }
     }
 }
 

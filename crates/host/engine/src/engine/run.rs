@@ -19,9 +19,11 @@ use crate::logs::{LogWriter, Remote, Spool};
 use crate::supervisor::client::{Connection, Launched, ProcessStdio};
 use crate::supervisor::protocol::Exit;
 
-/// Time to read the rest of the output after the process has ended, and for clients to take it. A child in a shared pid
-/// namespace may hold it open for ever.
+/// Time to wait for more output after the process has ended, and for clients to take it. A process outside the
+/// container may hold it open for ever.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// That time is given so often while output still comes, as it does on a busy host.
+const DRAIN_ROUNDS: usize = 15;
 
 /// State of a container whose run begins.
 pub(super) fn running(record: &ContainerRecord, pid: i32, started_at: Timestamp) -> ContainerState {
@@ -179,13 +181,7 @@ impl Engine {
             let cgroup = self.cgroup(&container.record());
             kill_all(cgroup).await;
         }
-        let pumps = std::mem::take(&mut locked(&container.run).pumps);
-        let drained = async {
-            for pump in pumps {
-                let _ = pump.await;
-            }
-        };
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        drain_output(container).await;
         *locked(&container.run) = RunIo::default();
         *locked(&container.log) = None;
         let oom = self.cgroup(&container.record()).oom_kills() > 0;
@@ -284,6 +280,20 @@ impl Engine {
         }
         if let Err(error) = sandbox {
             tracing::warn!(container.id = %record.id, %error, "could not remove the network sandbox of a container");
+        }
+    }
+}
+
+/// Waits until the last output of an ended process is in the log, and queued for the clients.
+async fn drain_output(container: &Container) {
+    container.hub.process_has_exited();
+    let pumps = std::mem::take(&mut locked(&container.run).pumps);
+    let mut drained = futures_util::future::join_all(pumps);
+    let progress = || *container.log_grown.borrow();
+    for _ in 0..DRAIN_ROUNDS {
+        let before = progress();
+        if tokio::time::timeout(DRAIN_TIMEOUT, &mut drained).await.is_ok() || progress() == before {
+            return;
         }
     }
 }
