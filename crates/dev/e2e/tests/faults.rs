@@ -1,5 +1,7 @@
 //! Failures of a host, a daemon and a link. Every test ends with the requested number of replicas.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use skep_e2e::{Following, LATER, Lab, SOON, eventually};
@@ -155,5 +157,34 @@ fn sigterm_stops_the_daemon_in_order() {
     lab.on(1, &["kill", "-TERM", &pid]).ok();
     eventually(Duration::from_secs(5), "it is gone, and its pid file with it", || {
         lab.on(1, &["test", "-e", "/run/skep.pid"]).code != 0
+    });
+}
+
+#[test]
+fn a_containers_port_refuses_nobody_while_the_daemon_restarts() {
+    let lab = Lab::hosts(1);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.give_busybox();
+    lab.docker(1, "run -d -p 8081:80 busybox httpd -f -h /etc").ok();
+    let port = format!("{}:8081", lab.address(1));
+    let ask = || {
+        let mut stream = TcpStream::connect(&port)?;
+        stream.set_read_timeout(Some(LATER))?;
+        stream.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
+        stream.read_to_end(&mut Vec::new())
+    };
+    eventually(SOON, "the server listens", || ask().is_ok());
+    std::thread::scope(|scope| {
+        let restarts = scope.spawn(|| {
+            for _ in 0..3 {
+                lab.kill_daemon(1);
+                eventually(LATER, "the daemon is back", || lab.docker(1, "ps").code == 0);
+            }
+        });
+        while !restarts.is_finished() {
+            ask().unwrap();
+        }
     });
 }

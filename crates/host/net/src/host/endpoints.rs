@@ -422,7 +422,7 @@ impl Host {
 
     /// Forgets tracked UDP connections to this host. The kernel remembers a client that kept sending while the port was
     /// not published as one of the host itself, and would never send it to the container.
-    fn forget_refused(&self) {
+    pub(super) fn forget_refused(&self) {
         let udp = Protocol::Udp.number();
         let forgotten = self.namespace.links().addresses().and_then(|addresses| {
             let own = addresses.into_iter().map(|(_, address)| address.addr()).collect();

@@ -16,6 +16,7 @@ use skep_model::dns::Zone;
 use skep_model::doctor::Finding;
 use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{EndpointRequest, LocalNetwork, LocalNetworkSpec};
+use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::companion::Keeper;
 use skep_os::{blocking, locked};
@@ -108,6 +109,8 @@ pub(crate) struct State {
     pub(crate) networks: Networks,
     pub(crate) sandboxes: BTreeMap<ContainerId, Record>,
     pub(crate) ports: Ports,
+    /// True until the sandboxes of an earlier daemon are known. Its rules stay meanwhile, or their ports would close.
+    is_adopting: bool,
     pod_link: PodLink,
     firewall: Firewall,
     firewall6: Firewall,
@@ -147,7 +150,16 @@ impl Host {
         let pod_subnet =
             pod_gateway::subnet(&namespace, &config.tag).context(|| "find the pods' gateway".to_owned())?;
         let pod_link = pod_subnet.map_or(PodLink::Absent, PodLink::Present);
-        let state = State { networks, sandboxes: BTreeMap::new(), ports, pod_link, firewall, firewall6, host_firewall };
+        let state = State {
+            networks,
+            sandboxes: BTreeMap::new(),
+            ports,
+            is_adopting: true,
+            pod_link,
+            firewall,
+            firewall6,
+            host_firewall,
+        };
         if let Some(launcher) = &config.companions {
             state.ports.proxy.find_process(launcher);
         }
@@ -267,7 +279,17 @@ impl Host {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Blocks. Replaces the rules of an earlier daemon in one step.
+    fn end_adoption(&self) -> Result<()> {
+        self.state().is_adopting = false;
         self.state().sync_firewall(&self.config.tag)?;
+        let has_udp_port = self.state().ports.published().any(|port| port.protocol == Protocol::Udp);
+        if has_udp_port {
+            self.forget_refused();
+        }
         self.check_host_firewall();
         Ok(())
     }
@@ -499,6 +521,9 @@ pub(crate) fn reachable(namespace: &Namespace, servers: &[String]) -> io::Result
 impl State {
     /// Brings the rules in line with networks and published ports.
     pub(crate) fn sync_firewall(&mut self, tag: &str) -> Result<()> {
+        if self.is_adopting {
+            return Ok(());
+        }
         let bridges = self.bridges(tag);
         let table = rules::table(tag, bridges.iter(), self.ports.published());
         self.firewall.apply(table)?;

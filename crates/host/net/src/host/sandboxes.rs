@@ -504,7 +504,7 @@ impl Host {
             self.state().sandboxes.insert(container, record);
         }
         let host = Arc::clone(self);
-        blocking(move || host.remove_stale()).await
+        blocking(move || host.end_adoption().and_then(|()| host.remove_stale())).await
     }
 
     /// Removes namespaces and interfaces that belong to no sandbox: a daemon ended while it created or removed them.
