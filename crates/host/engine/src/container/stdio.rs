@@ -116,7 +116,7 @@ impl Hub {
     /// Waits for the slowest client, as Docker does, because the output of `docker run` must be complete.
     pub(crate) async fn publish(&self, stream: StdStream, data: Bytes) {
         let senders = self.clients().senders.clone();
-        let exited = self.clients().exited.clone();
+        let exited = self.exited();
         let mut gone = false;
         for sender in senders {
             // Until the process ends, a part of the queue is kept free for its last output.
@@ -126,6 +126,11 @@ impl Hub {
         if gone {
             self.clients().senders.retain(|s| !s.is_closed());
         }
+    }
+
+    /// Returns a token that is cancelled when the present process has ended.
+    pub(crate) fn exited(&self) -> CancellationToken {
+        self.clients().exited.clone()
     }
 
     /// Lets the rest of the output be queued for slow clients, so that the run can end without them.

@@ -151,13 +151,18 @@ impl Engine {
         self.inner.tasks.spawn(async move {
             let backlog = locked(&container.log).as_ref().and_then(LogWriter::backlog);
             let pump = async {
+                let mut spare_chunks = LAST_CHUNKS;
                 while let Some(copy) = take_output(&pipe, |fd| log_output(&container, stream, spool.as_mut(), fd)).await
                 {
                     if let Some(data) = copy {
                         container.hub.publish(stream, data).await;
                     }
-                    if let Some(backlog) = &backlog {
+                    let Some(backlog) = &backlog else { continue };
+                    // A log server that stalls must not keep the last output from the clients.
+                    if spare_chunks == 0 {
                         backlog.wait_for_room().await;
+                    } else if container.hub.exited().run_until_cancelled(backlog.wait_for_room()).await.is_none() {
+                        spare_chunks -= 1;
                     }
                 }
                 if let Some(log) = &mut *locked(&container.log) {
