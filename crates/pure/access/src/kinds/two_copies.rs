@@ -97,11 +97,12 @@ fn refusal(name: &str, reason: &str) -> Denied {
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let all = written(view, spec);
-    let has_new_constraint = view
+    // If two hosts meet the live constraints, only new constraints can be to blame for a refusal.
+    let had_two_hosts = view
         .service_named(&spec.name)
-        .is_some_and(|live| spec.task.constraints().any(|new| live.spec.task.constraints().all(|old| old != new)));
+        .is_some_and(|live| !all.is_empty() && check_constraints(view, &live.spec).is_ok());
     for data in &all {
-        if has_new_constraint && data.asked != Asked::OneCopy && is_replicated(view, &data.name) {
+        if had_two_hosts && data.asked != Asked::OneCopy && is_replicated(view, &data.name) {
             check_constraints(view, spec).map_err(|reason| refusal(&data.name, &reason))?;
         }
         let Some(wish) = data.wish() else { continue };
