@@ -54,7 +54,7 @@ pub struct VolumeRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReplicationRow {
     /// `pending`, `converting`, `alone`, `catching-up`, `in-sync`, `growing`, `deciding`, `waiting`, or `unknown` while
-    /// no host that is up reports on the copies.
+    /// the managers have no present report on the copies.
     pub state: String,
     /// The state in sentences, with the reason of a problem and what to do about it.
     pub summary: String,
