@@ -76,12 +76,13 @@ fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
     let pace = Duration::from_millis(8);
     let loads = [Load::start(4, pace, &hosts, kept::post), Load::start(4, pace, &hosts, get_once)];
     let mut chats = [1, 2].map(|node| swarm.websocket(node, "web"));
-    // This request runs until the last byte of its body arrives.
-    let head = "POST / HTTP/1.1\r\nHost: web\r\nConnection: close\r\nContent-Length: 2\r\n\r\nx";
+    // This request runs until its body ends. Each check sends a piece, because a long pause would end it.
+    let head = "POST / HTTP/1.1\r\nHost: web\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n";
     let mut slow = swarm.connect(2, 80, head.as_bytes());
     let mut check_all = |what| {
         check(&loads, what);
         chats.iter_mut().for_each(|chat| chat.check_echo());
+        slow.send(b"1\r\nx\r\n");
     };
     let processes = |node| ["skep-proxy", "skep-tunnel"].map(|name| pids(lab, node, name));
     let first = [1, 2].map(processes);
@@ -114,7 +115,7 @@ fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
         proxies.len() == 2 && tunnels.len() == 1 && tunnels != first[0][1]
     });
     check_all("after the manager's upgrade");
-    slow.send(b"y");
+    slow.send(b"0\r\n\r\n");
     assert_eq!(slow.line(), "HTTP/1.1 200 OK");
     drop((chats, slow));
     eventually(LATER, "the old proxy ends with its last connection", || pids(lab, 2, "skep-proxy").len() == 1);
