@@ -1,6 +1,7 @@
 //! Watching tasks from any manager: logs merged from every node, a terminal in a container on another node, and events
 //! that a client can continue from.
 
+use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, SOON, eventually};
 
 const TALK: &str = "i=0; while true; do echo hello $i from $(hostname); i=$((i+1)); sleep 0.2; done";
@@ -337,4 +338,16 @@ fn events_list_changes_and_continue_at_another_manager() {
     }
     let refused = events(&lab, 2, "cursor=x").output().expect("curl runs").stdout;
     assert!(String::from_utf8_lossy(&refused).contains("invalid cursor"), "{}", String::from_utf8_lossy(&refused));
+}
+
+#[test]
+fn a_client_that_goes_on_sending_gets_all_output_from_another_node() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell.lab.give_busybox();
+    shell.sh("docker service create -d --name box --constraint node.role==worker busybox sleep 1000").ok();
+    shell.lab.await_running("box", 1);
+    let writer = "yes | docker exec -i box.1 head -c 20000000 /dev/zero";
+    // The reader keeps all buffers full, so that output is on its way when the process ends.
+    let reader = "while head -c 262144 >piece && test -s piece; do cat piece; docker ps >/dev/null; done";
+    assert_eq!(shell.sh(&format!("{writer} | {reader} | wc -c")).ok(), "20000000");
 }

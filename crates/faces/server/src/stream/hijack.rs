@@ -30,6 +30,8 @@ const WATCH_PERIOD: Duration = Duration::from_secs(2);
 const HEAD_TIMEOUT: Duration = Duration::from_millis(100);
 /// Time for a client to read the last output before the connection ends.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a client to close its side after the output has ended. It may still be reading, as into a pager.
+const CLOSE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The connection of a request, taken before attaching to the process.
 pub(crate) struct Hijack {
@@ -194,20 +196,31 @@ where
         }
         has_read(socket.as_ref(), READ_TIMEOUT).await;
     };
-    let reader = std::io::Cursor::new(input).chain(reader);
+    let mut reader = std::io::Cursor::new(input).chain(reader);
     let copy_input = async {
         match stdin {
-            Some(stdin) if marks_ends => copy_pieces(reader, stdin).await.unwrap_or(InputEnd::Gone),
-            stdin => copy_input(reader, stdin, keys).await,
+            Some(stdin) if marks_ends => copy_pieces(&mut reader, stdin).await.unwrap_or(InputEnd::Gone),
+            stdin => copy_input(&mut reader, stdin, keys).await,
         }
     };
-    let end = tokio::select! {
-        () = stop.cancelled() => InputEnd::Gone,
-        () = copy_output => InputEnd::Gone,
-        end = copy_input => end,
+    let early_end = tokio::select! {
+        () = stop.cancelled() => Some(InputEnd::Gone),
+        () = copy_output => None,
+        end = copy_input => Some(end),
     };
     let _ = writer.shutdown().await;
-    end == InputEnd::Detached
+    drop(output);
+    let may_have_unread = socket.is_none_or(|socket| skep_os::socket::unread_bytes(socket) > 0);
+    if early_end.is_none() && may_have_unread {
+        stop.run_until_cancelled(discard_input(reader)).await;
+    }
+    early_end == Some(InputEnd::Detached)
+}
+
+/// A lingering close. Input for a closed connection would reset it, and TCP and every relay would then drop the output
+/// that is still on its way.
+async fn discard_input(mut reader: impl AsyncRead + Unpin) {
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
 }
 
 /// Copies an input with marked ends. If that breaks off, the process goes on waiting for the rest.
