@@ -178,7 +178,11 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
             let volumes: Vec<VolumeRow> = api.get(VOLUMES).await?;
             let columns = ["Name", "Home", "State", "Size", "UsedBy", "Copies", "LastBackup", "Standby", "SetAside"];
             let row = if list.is_for_people() { words::Listed::for_people } else { words::Listed::from };
-            list.print(&columns, volumes.iter().map(row))
+            list.print(&columns, volumes.iter().map(row))?;
+            if list.is_for_people() {
+                volumes.iter().filter_map(words::replication_note).for_each(|note| eprintln!("\n{}", plain(&note)));
+            }
+            Ok(())
         }
         VolumeCommand::Ls { drain: Some(node), list } => {
             let preview = drain_preview(api, &node).await?;

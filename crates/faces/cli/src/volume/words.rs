@@ -30,7 +30,7 @@ pub(crate) struct Listed<'a> {
     pub(crate) size: String,
     bytes: Option<u64>,
     pub(crate) used_by: String,
-    /// The state of the second copy, and the nodes that have any other.
+    /// The state and the copies of a replicated volume, and the nodes that have any other copy.
     pub(crate) copies: String,
     /// Age of the newest copy that is set aside.
     set_aside: String,
@@ -72,23 +72,29 @@ impl<'a> Listed<'a> {
 
 fn copies_cell(volume: &VolumeRow, is_older: impl Fn(&CopyRow) -> bool) -> String {
     let named = |copy: &CopyRow| if is_older(copy) { format!("{} (older)", copy.node) } else { copy.node.clone() };
-    let mut cells =
-        Vec::from_iter(volume.replication.iter().map(replication_cell).chain(volume.copies.iter().map(named)));
+    // A node that has a copy in use is named once, or its data would seem to be old.
+    let in_use = volume.replication.iter().flat_map(|row| &row.copies);
+    let others = volume.copies.iter().filter(|copy| in_use.clone().all(|used| used.node != copy.node));
+    let mut cells = Vec::from_iter(volume.replication.iter().map(replication_cell).chain(others.map(named)));
     cells.dedup();
     cells.join(", ")
 }
 
-/// Returns a text such as `node3 (catching-up 40%)`.
+/// Returns a text such as `catching-up: node1, node3 (40%)`.
 fn replication_cell(row: &ReplicationRow) -> String {
-    let mut state = row.state.clone();
-    state.extend(row.copies.iter().find_map(|copy| copy.percent).map(|percent| format!(" {percent}%")));
-    if row.failing {
-        state += ", failing";
-    }
-    match row.copies.iter().find(|copy| copy.role == "second") {
-        Some(second) => format!("{} ({state})", second.node),
-        None => format!("({state})"),
-    }
+    let copies = Vec::from_iter(row.copies.iter().map(|copy| match copy.percent {
+        Some(percent) => format!("{} ({percent}%)", copy.node),
+        None if copy.state == "up-to-date" || copy.state == row.state => copy.node.clone(),
+        None => format!("{} ({})", copy.node, copy.state),
+    }));
+    let state = if row.failing { format!("{}, at risk", row.state) } else { row.state.clone() };
+    if copies.is_empty() { state } else { format!("{state}: {}", copies.join(", ")) }
+}
+
+/// Returns the text below the list for a replicated volume that needs attention.
+pub(super) fn replication_note(volume: &VolumeRow) -> Option<String> {
+    let row = volume.replication.as_ref().filter(|row| row.failing)?;
+    Some(format!("{}: {}", volume.name, row.summary))
 }
 
 fn replication_facts(row: &ReplicationRow) -> Vec<Fact> {
@@ -382,7 +388,17 @@ mod tests {
         let json = r#"{"Replication": {"State": "catching-up",
             "Copies": [{"Node": "n2", "Role": "second", "State": "catching-up", "Percent": 40}]}}"#;
         let volume: VolumeRow = serde_json::from_str(json).unwrap();
-        assert_eq!(Listed::from(&volume).copies, "n2 (catching-up 40%)");
+        assert_eq!(Listed::from(&volume).copies, "catching-up: n2 (40%)");
         assert!(details(&volume).join("\n").contains("n2: second, catching-up 40%"));
+    }
+
+    #[test]
+    fn the_list_names_each_node_of_a_replicated_volume_once_and_says_what_is_wrong() {
+        let json = r#"{"Name": "db", "Copies": [{"Node": "n1"}, {"Node": "n3"}],
+            "Replication": {"State": "alone", "Failing": true, "Summary": "n2 is down.",
+                "Copies": [{"Node": "n1", "State": "up-to-date"}, {"Node": "n2", "State": "unreachable"}]}}"#;
+        let volume: VolumeRow = serde_json::from_str(json).unwrap();
+        assert_eq!(Listed::from(&volume).copies, "alone, at risk: n1, n2 (unreachable), n3 (older)");
+        assert_eq!(replication_note(&volume).unwrap(), "db: n2 is down.");
     }
 }

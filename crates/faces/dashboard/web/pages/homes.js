@@ -51,7 +51,8 @@ function replicationState({ State, Failing }) {
 /** @param {VolumeRow} volume */
 function otherNodes({ Replication, Copies }) {
   const second = Replication?.Copies.filter((copy) => copy.Role === "second") ?? [];
-  const older = Copies.map((copy) => (Replication || copy.SetAsideAt ? `${copy.Node} (older)` : copy.Node));
+  const others = Copies.filter((copy) => !Replication?.Copies.some((used) => used.NodeID === copy.NodeID));
+  const older = others.map((copy) => (Replication || copy.SetAsideAt ? `${copy.Node} (older)` : copy.Node));
   return [...new Set([...second.map((copy) => copy.Node), ...older])].join(", ");
 }
 /** @param {VolumeRow} volume */
