@@ -11,7 +11,7 @@ use skep_model::cluster::Cluster;
 use skep_model::images::{HostImages, ImageOrder, ImageState};
 use skep_model::network::{Network, NetworkSpec};
 use skep_model::node::{Availability, NodeDescription, Role};
-use skep_model::service::{Mode, NetworkAttachmentConfig, Service, ServiceSpec};
+use skep_model::service::{Mode, NetworkAttachmentConfig, Service, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::task::{Task, TaskState};
 use skep_model::{ClusterId, NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{AddressOwner, Batch, Change, ObjectKey, Store, View};
@@ -328,6 +328,16 @@ impl World {
         let change = Change::SetServiceSpec { service_id: id.clone(), spec: Box::new(spec) };
         let batch = Batch::new(self.now, vec![change]).if_version(ObjectKey::Service(id.clone()), version);
         self.try_apply(batch).unwrap();
+    }
+
+    pub(crate) fn roll_back_service(&mut self, id: &ServiceId) {
+        let status = UpdateStatus {
+            state: UpdateState::RollbackStarted,
+            started_at: self.now,
+            completed_at: None,
+            message: "manually requested rollback".into(),
+        };
+        self.apply(vec![Change::RollbackService { service_id: id.clone(), status, automatic: false }]);
     }
 
     pub(crate) fn availability(&mut self, name: &str, availability: Availability) {

@@ -42,7 +42,9 @@ impl ServiceContext<'_> {
         let undone = self.tasks.iter().filter(|task| *task.spec != self.service.spec.task);
         let newest_version = undone.clone().map(|task| task.spec_version).max();
         let failed = undone.filter(|task| task.status.state.is_failure() && Some(task.spec_version) == newest_version);
-        let cause = failed.max_by_key(|task| task.status.at);
+        let cause = failed
+            .max_by_key(|task| task.status.at)
+            .filter(|task| update.started_at.since(task.status.at) < RECENT || !self.has_recovered_from(task));
         let cause =
             cause.map(|task| format!(", after {} had failed: {}", self.view.task_name(task), task.status.error));
         Some(finding(
@@ -50,6 +52,13 @@ impl ServiceContext<'_> {
             format!("The last update of {name} was rolled back {ago} ago{}.", cause.unwrap_or_default()),
             format!("It runs the spec from before. `docker service logs {name}` has the output of both."),
         ))
+    }
+
+    /// Whether a later task with the same spec has run in the slot.
+    fn has_recovered_from(&self, failed: &Task) -> bool {
+        let mut later =
+            self.tasks.iter().filter(|task| task.id != failed.id && task.meta.created_at >= failed.meta.created_at);
+        later.any(|task| task.spec == failed.spec && task.slot_name() == failed.slot_name() && task.ran_since.is_some())
     }
 
     /// Reports failures in slots that run again. The other slots have a finding of their own.

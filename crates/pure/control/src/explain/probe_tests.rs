@@ -122,6 +122,21 @@ fn a_rolled_back_update_is_reported_with_the_failure() {
 }
 
 #[test]
+fn a_rollback_is_not_blamed_on_a_failure_that_was_long_over() {
+    let mut world = World::new(2);
+    let web = world.create("web", |_| ());
+    world.settle();
+    world.update(&web, |spec| spec.task.container.image = "new".into());
+    world.pass(Duration::from_mins(1));
+    world.exit(&world.running(&web)[0].id, 3);
+    world.pass(Duration::from_mins(10));
+    world.roll_back_service(&web);
+    world.pass(Duration::from_mins(1));
+    let told = explain(&world, &web);
+    assert!(cause(&told).contains("was rolled back") && !cause(&told).contains("had failed"), "{told:?}");
+}
+
+#[test]
 fn exit_code_0_is_not_called_a_failure() {
     let mut world = World::new(1);
     world.exits.insert("done".into(), 0);

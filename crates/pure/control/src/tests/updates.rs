@@ -42,16 +42,6 @@ fn said(world: &World, web: &ServiceId) -> (UpdateState, String) {
     (state, text)
 }
 
-fn roll_back(world: &mut World, web: &ServiceId) {
-    let status = UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: world.now,
-        completed_at: None,
-        message: "manually requested rollback".into(),
-    };
-    world.apply(vec![Change::RollbackService { service_id: web.clone(), status, automatic: false }]);
-}
-
 #[test]
 fn failing_updates_take_the_configured_action() {
     let config = UpdateConfig::default();
@@ -146,7 +136,7 @@ fn a_second_rollback_undoes_the_first() {
     image(&mut world, &web, "two");
     world.pass(secs(60));
     for expected in ["ok", "two", "ok"] {
-        roll_back(&mut world, &web);
+        world.roll_back_service(&web);
         world.settle();
         assert_eq!(said(&world, &web), (UpdateState::RollbackStarted, "manually requested rollback".into()));
         world.pass(secs(60));
@@ -183,7 +173,7 @@ fn a_rollback_is_never_rolled_back() {
         world.update(&web, |s| s.task.container.image = "new".into());
         world.pass(secs(60));
         world.exits.insert("ok".into(), 1);
-        roll_back(&mut world, &web);
+        world.roll_back_service(&web);
         world.pass(secs(60));
         assert_eq!(said(&world, &web), (UpdateState::RollbackPaused, message.into()));
         assert_eq!(running(&world, &web, "new"), 2);
@@ -198,7 +188,7 @@ fn a_rollbacks_failure_ratio_counts_only_the_slots_it_changes() {
     world.pass(secs(60));
     assert_eq!(said(&world, &web).0, UpdateState::Paused);
     world.exits.insert("ok".into(), 1);
-    roll_back(&mut world, &web);
+    world.roll_back_service(&web);
     world.pass(secs(60));
     assert_eq!(said(&world, &web).0, UpdateState::RollbackPaused, "one of one slot failed");
 }
