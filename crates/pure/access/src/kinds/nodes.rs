@@ -52,7 +52,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Res
     let is_up = node.status.state == NodeState::Ready;
     let mut objections = Vec::from_iter(is_up.then(|| format!("node {id} is not down and can't be removed")));
     objections.extend(objection_of_data(request.view, node));
-    objections.extend(super::pairs::objection_to_removal(request.view, node));
+    objections.extend(super::pairs::objections_to_removal(request.view, node));
     if !force && !objections.is_empty() {
         return Err(Denied::precondition(objections.join("; ")));
     }
@@ -64,6 +64,9 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Res
 fn objection_of_data(view: &View, node: &Node) -> Option<String> {
     let homes = view.all::<Volume>().filter(|volume| volume.status.home.node() == Some(&node.id));
     let report = view.get::<HostVolumes>(node.id.as_str()).map(|stored| stored.spec);
+    let homes = homes.filter(|volume| {
+        !volume.status.replication.pair.as_deref().is_some_and(|pair| super::pairs::can_hand_over(view, pair))
+    });
     let homes = homes.map(|volume| (volume.name, &volume.spec.labels));
     departure::objection(&node.description.hostname, homes, written_folders(view, node), report)
 }

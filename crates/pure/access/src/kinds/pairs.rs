@@ -4,7 +4,7 @@ use skep_model::NodeId;
 use skep_model::node::{Node, Role};
 use skep_model::resource::Stored;
 use skep_model::volume::replication::labels::COPIES_LABEL;
-use skep_model::volume::replication::{BlockCopy, CopyContent, DiskState, Pair, PairSide, PeerLink};
+use skep_model::volume::replication::{BlockCopy, CopyContent, DiskState, Pair, PairPhase, PairSide, PeerLink};
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
@@ -78,8 +78,26 @@ fn names_of_pairs(view: &View, holds: impl Fn(&Pair) -> bool) -> Option<String> 
     Some(list(volumes.map(|volume| volume.name.to_owned()))).filter(|names| !names.is_empty())
 }
 
-/// The reason why a node is removed only with `--force`, if its second copy may be the best that is left.
-pub(super) fn objection_to_removal(view: &View, node: &Node) -> Option<String> {
+/// Whether both nodes are up, and the second has every write.
+pub(super) fn can_hand_over(view: &View, pair: &Pair) -> bool {
+    pair.phase == PairPhase::InSync && pair.sides().all(|side| !view.is_node_lost(&side.node))
+}
+
+/// The reasons why a node with block copies is removed only with `--force`.
+pub(super) fn objections_to_removal(view: &View, node: &Node) -> Vec<String> {
+    objection_of_homes(view, node).into_iter().chain(objection_of_seconds(view, node)).collect()
+}
+
+fn objection_of_homes(view: &View, node: &Node) -> Option<String> {
+    let names = names_of_pairs(view, |pair| pair.home.node == node.id && can_hand_over(view, pair))?;
+    Some(format!(
+        "{} is the home of {names}. Drain it first, so that the second copy takes over",
+        node.description.hostname
+    ))
+}
+
+/// The second copy may be the best that is left.
+fn objection_of_seconds(view: &View, node: &Node) -> Option<String> {
     let is_in_doubt = |pair: &Pair| pair.phase.is_undecided() || view.is_node_lost(&pair.home.node);
     let names = names_of_pairs(view, |pair| pair.second_node() == Some(&node.id) && is_in_doubt(pair))?;
     Some(format!(

@@ -43,7 +43,7 @@ impl Written {
 /// Returns nothing unless the spec or the live service has the label, or a volume has two copies without it.
 fn written(view: &View, spec: &ServiceSpec) -> Vec<Written> {
     let live = view.service_named(&spec.name);
-    let has_replicated = spec.task.mounts().any(|mount| is_replicated(view, &mount.source));
+    let has_replicated = spec.task.mounts().any(|mount| may_be_replicated(view, &mount.source));
     if !has_replicated && !has_label(spec) && !live.is_some_and(|live| has_label(&live.spec)) {
         return Vec::new();
     }
@@ -84,6 +84,12 @@ fn replication<'a>(view: &'a View, name: &str) -> Option<&'a Replication> {
 
 fn is_replicated(view: &View, name: &str) -> bool {
     replication(view, name).is_some_and(|replication| replication.wish.is_some())
+}
+
+/// Like [`is_replicated`], for a mount's source, which may be a template.
+fn may_be_replicated(view: &View, source: &str) -> bool {
+    let Some((start, _)) = source.split_once("{{") else { return is_replicated(view, source) };
+    view.all::<Volume>().any(|volume| volume.status.replication.wish.is_some() && volume.name.starts_with(start))
 }
 
 fn is_homeless(view: &View, name: &str) -> bool {
@@ -194,7 +200,21 @@ fn check_can_follow(view: &View, all: &[Written]) -> Result<()> {
 pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let all = written(view, spec);
     let changed = all.iter().filter(|data| data.folder.is_none() && data.before != Some(data.asked));
-    changed.filter_map(|data| pitfall(view, data)).chain(overruled(view, spec, &all)).collect()
+    changed
+        .filter_map(|data| pitfall(view, data))
+        .chain(overruled(view, spec, &all))
+        .chain(pinned(view, spec, &all))
+        .collect()
+}
+
+/// Warns of a new writer whose constraints tie a replicated volume to one host. It may be a chore that is meant so.
+fn pinned(view: &View, spec: &ServiceSpec, all: &[Written]) -> Option<String> {
+    let data = all
+        .iter()
+        .find(|data| data.before.is_none() && data.asked != Asked::OneCopy && is_replicated(view, &data.name))?;
+    check_hosts_for_copies(view, |_| true).ok()?;
+    let reason = check_constraints(view, spec).err()?;
+    Some(format!("the tasks could not follow the volume {} to its second copy: {reason}", data.name))
 }
 
 /// Names the volumes that a new label of the service does not convert back.

@@ -158,17 +158,61 @@ fn an_undo_takes_the_copy_of_the_home_although_the_second_was_set_aside_later() 
 
 #[test]
 fn a_new_constraint_must_leave_two_hosts_for_the_copies() {
-    let mut swarm = shop();
-    swarm.install_drbd("n1");
-    swarm.install_drbd("n2");
+    let mut swarm = shop_in_sync();
     let constrained = |text: &str| {
         web("shop", |spec| {
             add_mount(spec, DATA);
             spec.task.placement.get_or_insert_default().constraints.push(text.into());
         })
     };
-    swarm.deploy(ADMIN, replicated(|_| ())).unwrap();
-    swarm.pair(PairPhase::InSync);
     swarm.deploy(ADMIN, constrained("node.hostname!=n3")).unwrap();
     swarm.refuses(&swarm.deployment(constrained("node.hostname==n1")), "constraints");
+}
+
+fn shop_in_sync() -> Swarm {
+    let mut swarm = shop();
+    swarm.install_drbd("n1");
+    swarm.install_drbd("n2");
+    swarm.deploy(ADMIN, replicated(|_| ())).unwrap();
+    swarm.pair(PairPhase::InSync);
+    swarm
+}
+
+#[test]
+fn a_new_writer_that_is_tied_to_one_host_gets_a_warning_also_with_a_template() {
+    for source in [DATA, "{{.Service.Name}}"] {
+        let mut swarm = shop_in_sync();
+        swarm.ask(ADMIN, &Intent::RemoveService { reference: replicated(|_| ()).name }).unwrap();
+        let pinned = web("shop", |spec| {
+            spec.name = DATA.into();
+            add_mount(spec, source);
+            spec.task.placement.get_or_insert_default().constraints.push("node.hostname==n1".into());
+        });
+        let warnings = swarm.deploy(ADMIN, pinned).unwrap().reply.warnings.join(" ");
+        assert!(warnings.contains("could not follow the volume shop_data"), "{source}: {warnings}");
+    }
+}
+
+#[test]
+fn a_rollback_says_that_it_converts_a_volume() {
+    let mut swarm = shop_in_sync();
+    let single = web("shop", |spec| {
+        add_mount(spec, DATA);
+        spec.labels.insert(COPIES_LABEL.into(), "1".into());
+    });
+    swarm.deploy(ADMIN, single.clone()).unwrap();
+    swarm.deploy(ADMIN, replicated(|_| ())).unwrap();
+    assert!(swarm.roll_back(ADMIN, &single.name).unwrap().reply.warnings.join(" ").contains("converted to one copy"));
+}
+
+#[test]
+fn the_removal_of_a_home_advises_a_drain_only_while_the_second_copy_can_take_over() {
+    let mut swarm = shop_in_sync();
+    let objection = |swarm: &mut Swarm| {
+        format!("{:?}", swarm.ask(ADMIN, &Intent::RemoveNode { reference: "n1".into(), force: false }).err())
+    };
+    let in_sync = objection(&mut swarm);
+    assert!(in_sync.contains("Drain it first") && !in_sync.contains("tasks wait"), "{in_sync}");
+    swarm.lose("n2");
+    assert!(objection(&mut swarm).contains("tasks wait"));
 }
