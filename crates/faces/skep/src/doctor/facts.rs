@@ -31,6 +31,9 @@ pub(super) struct Facts {
     pub(super) total_bytes: u64,
     pub(super) free_inodes: u64,
     pub(super) total_inodes: u64,
+    /// What replicated volumes need and this host lacks, as the rest of a sentence.
+    pub(super) lack_of_drbd: Option<String>,
+    pub(super) has_block_copies: bool,
     /// A skep daemon runs on this host.
     pub(super) daemon: bool,
     pub(super) dockerd: Option<u32>,
@@ -105,6 +108,10 @@ impl Facts {
             total_bytes: space(|s| s.blocks() * s.fragment_size()),
             free_inodes: space(|s| s.files_available()),
             total_inodes: space(|s| s.files()),
+            lack_of_drbd: skep_drbd::support::lacking_software(),
+            has_block_copies: skep_drbd::Replicas::new(data_root, &config.exec_root)
+                .data_files()
+                .is_ok_and(|files| !files.is_empty()),
             daemon,
             dockerd: processes.iter().find(|(_, process)| process.name == "dockerd").map(|(pid, _)| *pid),
             forwarding: read("/proc/sys/net/ipv4/ip_forward").trim() == "1",

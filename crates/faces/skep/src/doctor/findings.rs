@@ -52,7 +52,7 @@ fn fails(check: &'static str, says: impl Into<String>, advice: impl Into<String>
 
 /// Returns the findings in the order in which a host is set up.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let before = [configuration, kernel, network, overlay, cgroup, apparmor, disk, engine, forwarding];
+    let before = [configuration, kernel, network, overlay, cgroup, apparmor, disk, drbd, engine, forwarding];
     let after = [subnets, mtu, ports, clock, names, certificates];
     let before = before.iter().map(|check| check(facts)).chain(firewall(facts));
     before.chain(after.iter().map(|check| check(facts))).collect()
@@ -203,6 +203,18 @@ fn disk(facts: &Facts) -> Finding {
         0..MIN_FREE_BYTES => fails("disk", says, advice),
         free if free < facts.total_bytes / 20 => warning("disk", says, advice),
         _ => ok("disk", says),
+    }
+}
+
+/// Only a host that has a copy needs DRBD. It can lose the module with a new kernel.
+fn drbd(facts: &Facts) -> Finding {
+    const CHECK: &str = "DRBD";
+    match &facts.lack_of_drbd {
+        None => ok(CHECK, "installed, for replicated volumes"),
+        Some(lack) if facts.has_block_copies => {
+            fails(CHECK, "the copies of replicated volumes cannot be used", format!("this host {lack}"))
+        }
+        Some(lack) => ok(CHECK, format!("only replicated volumes need it. For them, this host {lack}")),
     }
 }
 
@@ -414,6 +426,13 @@ mod tests {
         assert_eq!(only(|f| f.name_servers_are_local = true), ("DNS", Warning));
         assert_eq!(only(|f| f.authorities = None), ("certificates", Fails));
         assert_eq!(only(|f| f.node_certificate_seconds = Some(-2 * DAY)), ("certificates", Fails));
+    }
+
+    #[test]
+    fn only_a_host_with_a_block_copy_needs_drbd() {
+        let lack = || Some("lacks the module".to_owned());
+        assert_eq!(examined(|f| f.lack_of_drbd = lack()), []);
+        assert_eq!(only(|f| (f.lack_of_drbd, f.has_block_copies) = (lack(), true)), ("DRBD", State::Fails));
     }
 
     #[test]
