@@ -32,6 +32,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_millis(100);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for a client to close its side after the output has ended. It may still be reading, as into a pager.
 const CLOSE_TIMEOUT: Duration = Duration::from_hours(1);
+/// Slows down an endless input, such as that of `yes`, once it has no reader.
+const DISCARD_PAUSE: Duration = Duration::from_millis(10);
 
 /// The connection of a request, taken before attaching to the process.
 pub(crate) struct Hijack {
@@ -220,7 +222,13 @@ where
 /// A lingering close. Input for a closed connection would reset it, and TCP and every relay would then drop the output
 /// that is still on its way.
 async fn discard_input(mut reader: impl AsyncRead + Unpin) {
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+    let discard = async {
+        let mut buffer = vec![0; 64 << 10];
+        while matches!(reader.read(&mut buffer).await, Ok(1..)) {
+            tokio::time::sleep(DISCARD_PAUSE).await;
+        }
+    };
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, discard).await;
 }
 
 /// Copies an input with marked ends. If that breaks off, the process goes on waiting for the rest.
