@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use serde_json::Value;
+use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, eventually};
 
 /// Addresses of a service's running tasks on the network `back`: (host, address).
@@ -213,4 +214,36 @@ fn a_daemon_that_restarts_on_a_full_disk_keeps_the_ports_that_it_could_not_save(
     assert!(lab.docker(2, &format!("exec {client} timeout 20 wget -qO- http://api")).ok().contains("Hostname:"));
     assert!(lab.curl(&url).ok().contains("Hostname:"));
     lab.lab(&["resume", "node1"]).ok();
+}
+
+#[test]
+fn a_client_that_waits_for_a_task_on_a_lost_host_is_freed_once_that_is_given_up() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell.lab.give_busybox();
+    let create = "docker service create -d --network back --stop-signal KILL";
+    let route =
+        ["routers.db.rule=HostSNI(`*`)", "routers.db.entrypoints=db", "services.db.loadbalancer.server.port=5432"];
+    let labels = route.map(|label| format!("-l 'traefik.tcp.{label}'")).join(" ");
+    let server = "busybox nc -ll -p 5432 -e sh -c 'hostname; sleep 1000'";
+    shell.sh("docker network create -d overlay back; skep proxy set entrypoints.db.address=:7000").ok();
+    shell
+        .sh(&format!("{create} --name db --constraint node.role==worker -l traefik.enable=true {labels} {server}"))
+        .ok();
+    let clients = [("direct", "db 5432"), ("proxied", "$NODE1 7000")];
+    for (name, target) in clients {
+        let listen = format!("mkfifo /quiet; while :; do nc {target} <>/quiet >>/servers; sleep 0.2; done");
+        shell.sh(&format!("{create} --name {name} --constraint node.role==manager busybox sh -c \"{listen}\"")).ok();
+    }
+    let await_servers = |count: usize| {
+        for (name, _) in clients {
+            shell
+                .soon(&format!("echo $(docker exec {name}.1 sort -u /servers | wc -l) seen"), &format!("{count} seen"));
+        }
+    };
+    await_servers(1);
+    shell.lab.lab(&["partition", "node2"]).ok();
+    shell.soon("docker node ls", "Down");
+    shell.sh("docker node update --availability drain node2").ok();
+    shell.sh("docker service update -d --constraint-rm node.role==worker db").ok();
+    await_servers(2);
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
 use netlink_sys::Socket;
@@ -22,6 +23,10 @@ const DELETE: u16 = 2;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
 const TUPLE_IP: u16 = 1;
+const TUPLE_PROTO: u16 = 2;
+const PROTO_NUM: u16 = 1;
+const PROTO_SRC_PORT: u16 = 2;
+const PROTO_DST_PORT: u16 = 3;
 const ID: u16 = 12;
 const FILTER: u16 = 25;
 /// `CTA_FILTER_F_CTA_IP_SRC`
@@ -38,6 +43,8 @@ pub struct Connection<A> {
     pub original_destination: A,
     /// Address of the backend that answers.
     pub reply_source: A,
+    /// Local and remote address of the client's socket, if the protocol has ports.
+    pub client_socket: Option<(SocketAddr, SocketAddr)>,
 }
 
 /// A conntrack socket of one namespace. Open it when needed: it pins the namespace.
@@ -56,7 +63,7 @@ impl Conntrack {
     pub fn forget<A: Address>(
         &self,
         backends: &BTreeSet<A>,
-        gone: impl Fn(&Connection<A>) -> bool,
+        mut gone: impl FnMut(&Connection<A>) -> bool,
     ) -> io::Result<usize> {
         let mut writer = Writer::default();
         writer.begin_in(SUBSYSTEM, GET, NLM_F_DUMP, A::FAMILY as u8);
@@ -76,7 +83,7 @@ impl Conntrack {
             });
         }
         writer.end();
-        let gone = |connection: &Connection<A>| backends.contains(&connection.reply_source) && gone(connection);
+        let mut gone = |connection: &Connection<A>| backends.contains(&connection.reply_source) && gone(connection);
         self.socket.send(&writer.bytes, 0)?;
         let mut keys = Vec::new();
         let mut buffer = vec![0_u8; 1 << 16];
@@ -91,7 +98,8 @@ impl Conntrack {
                     NLMSG_ERROR => {
                         return Err(io::Error::from_raw_os_error(-wire::u32_at(message.body, 0).cast_signed()));
                     }
-                    _ => keys.extend(message.body.get(PREAMBLE - wire::HEADER..).and_then(|body| chosen(body, &gone))),
+                    _ => keys
+                        .extend(message.body.get(PREAMBLE - wire::HEADER..).and_then(|body| chosen(body, &mut gone))),
                 }
             }
         }
@@ -130,7 +138,7 @@ struct Key {
     id: Vec<u8>,
 }
 
-fn chosen<A: Address>(body: &[u8], gone: &impl Fn(&Connection<A>) -> bool) -> Option<Key> {
+fn chosen<A: Address>(body: &[u8], gone: &mut impl FnMut(&Connection<A>) -> bool) -> Option<Key> {
     let (mut original, mut reply, mut id) = (None, None, None);
     for (kind, value) in wire::attributes(body) {
         match kind {
@@ -141,20 +149,37 @@ fn chosen<A: Address>(body: &[u8], gone: &impl Fn(&Connection<A>) -> bool) -> Op
         }
     }
     let reply = reply?;
-    let (_, original_destination, protocol) = tuple(original?)?;
-    let (reply_source, ..) = tuple(reply)?;
-    let connection = Connection { protocol, original_destination, reply_source };
+    let Tuple { source, destination, protocol, ports } = tuple::<A>(original?)?;
+    let connection = Connection {
+        protocol,
+        original_destination: destination,
+        reply_source: tuple(reply)?.source,
+        client_socket: ports.map(|(from, to)| ((source, from).into(), (destination, to).into())),
+    };
     gone(&connection).then(|| Key { reply: reply.to_vec(), id: id.unwrap_or_default().to_vec() })
 }
 
-/// Source, destination and protocol of a tuple.
-fn tuple<A: Address>(value: &[u8]) -> Option<(A, A, u8)> {
+/// One direction of a connection.
+struct Tuple<A> {
+    source: A,
+    destination: A,
+    protocol: u8,
+    ports: Option<(u16, u16)>,
+}
+
+fn tuple<A: Address>(value: &[u8]) -> Option<Tuple<A>> {
     let part = |wanted: u16, inside: &[u8], kind: u16| -> Option<Vec<u8>> {
         let (_, value) = wire::attributes(inside).find(|(kind, _)| *kind == wanted)?;
         wire::attributes(value).find(|(found, _)| *found == kind).map(|(_, value)| value.to_vec())
     };
-    let address = |kind| A::from_bytes(&part(1, value, kind)?);
-    Some((address(A::TRACKED_SOURCE)?, address(A::TRACKED_SOURCE + 1)?, *part(2, value, 1)?.first()?))
+    let address = |kind| A::from_bytes(&part(TUPLE_IP, value, kind)?);
+    let port = |kind| Some(u16::from_be_bytes(*part(TUPLE_PROTO, value, kind)?.first_chunk()?));
+    Some(Tuple {
+        source: address(A::TRACKED_SOURCE)?,
+        destination: address(A::TRACKED_SOURCE + 1)?,
+        protocol: *part(TUPLE_PROTO, value, PROTO_NUM)?.first()?,
+        ports: port(PROTO_SRC_PORT).zip(port(PROTO_DST_PORT)),
+    })
 }
 
 #[cfg(test)]

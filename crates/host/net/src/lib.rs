@@ -19,12 +19,12 @@ mod error;
 mod firewall;
 mod guard;
 mod host;
-mod listeners;
 mod local_address;
 mod net;
 mod pod_firewall;
 mod pod_gateway;
 mod preflight;
+mod sock_diag;
 mod sys;
 
 mod bridge;
@@ -53,11 +53,11 @@ use skep_boxed::boxed;
 
 pub use config::{AddressPool, AnswerFn, NetConfig};
 pub use error::{NetError, Result};
-pub use listeners::Listeners;
 pub use net::Net;
 pub use preflight::{firewall_obstacles, has_free_subnet};
 pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
 pub use relay::RelayService;
 pub use removal::remove_from_host;
+pub use sock_diag::Listeners;
 pub use tunnel::{TlsEnd, TunnelService};

@@ -77,6 +77,12 @@ pub fn next_plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16, cache
             plan.zones.insert(id.clone(), members.zone(network));
         }
     }
+    for ((network, _), task) in set.endpoints.iter().filter(|(_, task)| task.is_abandoned && task.node_id != *self_node)
+    {
+        if let Some(overlay) = plan.overlays.get_mut(network) {
+            overlay.abandoned.insert(task.address);
+        }
+    }
     plan
 }
 
@@ -136,6 +142,7 @@ fn overlay(source: Source<'_>, members: &mut Members, names: &mut ClusterNames) 
         internal: network.spec.internal,
         local,
         remote: remote.into_iter().collect(),
+        abandoned: BTreeSet::new(),
         balancers,
         guards: guards(source, members),
         proxy,

@@ -162,6 +162,9 @@ pub struct EndpointRecord {
     /// Other tasks reach it while no task of its service serves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_becoming_healthy: bool,
+    /// Its node is down, and the swarm has given the task up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_abandoned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -48,6 +48,8 @@ pub struct OverlayPlan {
     pub local: BTreeSet<Ipv4Addr>,
     /// Endpoints on other hosts: address -> VTEP of the host. The MAC follows from the address (`network::mac_of`).
     pub remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// Tasks that were given up with their host. Open connections to them are cut.
+    pub abandoned: BTreeSet<Ipv4Addr>,
     /// VIP -> backends for new connections. These rules are in the namespace of every local container on this network.
     pub balancers: BTreeMap<Ipv4Addr, Ring<Ipv4Addr>>,
     /// Services that accept connections from some clients only.

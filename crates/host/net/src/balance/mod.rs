@@ -40,7 +40,7 @@ const USED: &str = "used";
 const USED_SIZE: u32 = 65_536;
 /// Chain that refuses connections.
 pub(crate) const REJECTED: &str = "rejected";
-const TCP: u8 = 6;
+pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 /// Priority of destination NAT (`NF_IP_PRI_NAT_DST`).
 const PRIORITY_DSTNAT: i32 = -100;
@@ -193,7 +193,8 @@ pub struct Forget<A> {
     pub all: BTreeSet<A>,
     /// Draining backends: streams may finish, but the next datagram goes elsewhere.
     pub datagrams: BTreeSet<A>,
-    /// New VIPs: conntrack would go on sending packets of older connections to them untranslated.
+    /// Addresses whose direct connections go: abandoned tasks, and new VIPs, to which conntrack would go on sending the
+    /// packets of older connections untranslated.
     pub untranslated: BTreeSet<A>,
 }
 

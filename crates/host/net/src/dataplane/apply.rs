@@ -27,6 +27,7 @@ impl State {
             self.remove_stale(&mut report);
         }
         self.ensure_overlays(&mut report);
+        self.schedule_cuts(&before);
         self.finish(&before, report)
     }
 
@@ -45,6 +46,7 @@ impl State {
         self.prune_overlays(&mut report);
         self.publish_hosts_network();
         self.forget_connections(&changed, datagrams, &gone, &mut report);
+        self.cut_vanished(before, &gone);
         for failure in report.failures.iter().filter(|failure| !self.failures.contains(failure)) {
             tracing::warn!(%failure, "could not apply a part of the network plan");
         }

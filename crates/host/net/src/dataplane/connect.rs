@@ -12,9 +12,8 @@ use skep_model::{ContainerId, NetworkId};
 
 use super::container::Container;
 use super::first_use::Stage;
-use super::{Attached, Attachment, Connection, DataplaneError, LinkRole, State, TABLE_PREFIX, tracked};
+use super::{Attached, Attachment, Connection, DataplaneError, LinkRole, State, TABLE_PREFIX};
 use crate::balance::Changed;
-use crate::ingress;
 use crate::ingress::rules::SourceMode;
 
 impl State {
@@ -156,11 +155,7 @@ impl State {
         let clients = self.containers.values_mut().filter(|container| container.connections.contains_key(network_id));
         let mut failures: Vec<_> =
             clients.filter_map(|container| container.forget_connections(&Changed::default(), &dead)).collect();
-        if self.mesh.as_ref().is_some_and(|(id, _)| id == network_id) {
-            self.mesh.iter().for_each(|(_, mesh)| mesh.cut(&dead));
-            let forget = ingress::forget(&dead, &BTreeSet::new());
-            failures.extend(tracked::forget_connections(&self.config.host, &forget));
-        }
+        failures.extend(self.cut_mesh_clients(network_id, &dead));
         for failure in failures {
             tracing::warn!(%failure, "could not reset connections to a removed container; its clients may hang");
         }

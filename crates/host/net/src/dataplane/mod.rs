@@ -13,6 +13,7 @@
 //!
 //! Read first: [`Dataplane`], then `apply`.
 
+mod abandoned;
 mod apply;
 mod connect;
 mod connection;
@@ -256,7 +257,7 @@ impl Dataplane {
 }
 
 struct State {
-    /// For the threads of [`first_use`].
+    /// For the threads of [`first_use`] and [`abandoned`].
     this: Weak<Mutex<State>>,
     /// Modules that the kernel has not refused.
     queue_modules: &'static [QueueModule],

@@ -1,12 +1,12 @@
 //! Differences between the IP versions, for rules and tracked connections.
 
 use std::fmt::{Debug, Display};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{Bytes, DataType, Family, Reg};
 
 /// An address of either IP version.
-pub trait Address: Copy + Ord + Debug + Display + 'static {
+pub trait Address: Copy + Ord + Debug + Display + Into<IpAddr> + 'static {
     /// Family of the tables that see its packets. The number is also the address family of sockets.
     const FAMILY: Family;
     const TYPE: DataType;

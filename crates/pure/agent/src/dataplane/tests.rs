@@ -68,6 +68,7 @@ fn set() -> AssignmentSet {
     ] {
         let record = EndpointRecord {
             is_becoming_healthy: false,
+            is_abandoned: false,
             hostname: String::new(),
             service_id: service.parse().unwrap(),
             node_id: node.parse().unwrap(),
@@ -318,6 +319,7 @@ fn change(set: &mut AssignmentSet, mut number: u64) {
             let task_name = format!("{service_id}.{task}");
             let record = EndpointRecord {
                 is_becoming_healthy: false,
+                is_abandoned: false,
                 service_id,
                 node_id,
                 address,

@@ -353,5 +353,5 @@ fn shown_to_others(task: &Task) -> Option<(bool, impl PartialEq)> {
         return None;
     }
     let serving = task.can_serve() && task.is_wanted();
-    Some((serving, (task.is_becoming_healthy(), addresses, &task.node_id)))
+    Some((serving, (task.is_becoming_healthy(), task.is_wanted(), addresses, &task.node_id)))
 }

@@ -17,6 +17,8 @@ const RECORDED: &str = include_str!("schema.txt");
 const SKIPPABLE: &[&str] = &[
     // The tasks of an older host reach only healthy tasks.
     "EndpointRecord.is_becoming_healthy",
+    // An older host keeps its connections to the tasks of a dead one.
+    "EndpointRecord.is_abandoned",
     // An older host starts and stops its tasks without these precautions.
     "AssignmentKeys.guards",
     "AssignmentKeys.start_first",

@@ -106,13 +106,12 @@ fn ipv6_connections_to_a_removed_backend_are_reset() {
     stream.set_read_timeout(Some(std::time::Duration::from_millis(100))).unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 
-    // Gone: the next packet is answered with a reset.
+    // Gone: the client learns it without sending anything.
     let [mut plan_a, _] = plans(&a, &b, &[13], false);
     overlay_of(&mut plan_a).remote.clear();
     world.apply(&a, &plan_a);
-    stream.write_all(b"y").unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
 }
 
 #[test]

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 
 use skep_model::plan::Guard;
 
 use super::world::*;
+use crate::dataplane::abandoned::GRACE;
 use crate::dataplane::overlay_path;
 use crate::ingress::rules::SourceMode;
 
@@ -159,13 +161,66 @@ fn connections_to_a_removed_backend_are_reset() {
     stream.set_read_timeout(Some(std::time::Duration::from_millis(100))).unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 
-    // Gone: the next packet is answered with a reset instead of silence.
+    // Gone: the client learns it without sending anything.
     let [mut plan_a, _] = plans(&a, &b, &[13]);
     overlay_of(&mut plan_a).remote.clear();
     world.apply(&a, &plan_a);
-    std::io::Write::write(&mut stream, b"y").unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+}
+
+#[test]
+fn connections_to_an_abandoned_task_are_cut_unless_its_host_returns_in_time() {
+    let world = World::new();
+    let (a, b) = (world.host(1, SourceMode::Preserve), world.host(2, SourceMode::Preserve));
+    let [mut plan_a, plan_b] = plans(&a, &b, &[12]);
+    world.apply(&a, &plan_a);
+    world.apply(&b, &plan_b);
+    let [client, dead, late] = [world.task(&a, 11), world.task(&b, 12), world.task(&a, 13)];
+    let _servers = [&dead, &late].map(|task| Server::start(&task.namespace, 80, "task"));
+    let connect = |address: IpAddr| {
+        let mut stream = open(&client.namespace, address, 80).unwrap();
+        read_line(&mut stream).unwrap();
+        stream
+    };
+    let vip = on_overlay(2);
+    let to_dead = [vip.into(), vip.to_ipv6_mapped().into(), dead.address.into()].map(connect);
+    let mut to_late = connect(late.address.into());
+
+    for abandoned in [[dead.address, late.address].into(), [dead.address].into()] {
+        overlay_of(&mut plan_a).abandoned = abandoned;
+        world.apply(&a, &plan_a);
+    }
+    for mut stream in to_dead {
+        stream.set_read_timeout(Some(GRACE * 6)).unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+    }
+    // This waits for the end of the cut.
+    world.apply(&a, &plan_a);
+    to_late.set_nonblocking(true).unwrap();
+    assert_eq!(to_late.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+}
+
+#[test]
+fn direct_connections_of_containers_and_of_the_proxy_end_with_a_removed_node() {
+    let world = World::new();
+    let (a, b) = (world.host(1, SourceMode::Preserve), world.host(2, SourceMode::Preserve));
+    let [mut plan_a, plan_b] = plans(&a, &b, &[12]);
+    overlay_of(&mut plan_a).proxy = vec![on_overlay(13)];
+    world.apply(&a, &plan_a);
+    world.apply(&b, &plan_b);
+    let [client, dead] = [world.task(&a, 11), world.task(&b, 12)];
+    let _server = Server::start(&dead.namespace, 80, "task");
+    let proxy = crate::link::Namespace::open(&overlay_path(&a.config.exec_root, &network())).unwrap();
+    let mut streams = [&client.namespace, &proxy].map(|from| open(from, dead.address, 80).unwrap());
+    streams.iter_mut().for_each(|stream| _ = read_line(stream).unwrap());
+
+    let mut alone = plan(&[&a], 0, false);
+    overlay_of(&mut alone).proxy = vec![on_overlay(13)];
+    world.apply(&a, &alone);
+    for mut stream in streams {
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+    }
 }
 
 #[test]
