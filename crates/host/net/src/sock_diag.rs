@@ -1,4 +1,4 @@
-//! Lists and aborts the TCP sockets of a namespace by sock_diag(7). To list the listeners in `/proc/net/tcp`, the kernel
+//! Lists and aborts the TCP sockets of a namespace by sock_diag(7). For listeners in `/proc/net/tcp`, the kernel
 //! would also walk the whole host's table of connections, which takes milliseconds.
 
 use std::io;

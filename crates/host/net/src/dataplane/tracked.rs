@@ -1,6 +1,6 @@
 //! Removes tracked connections to backends that are gone. Conntrack would keep sending their packets there.
 //!
-//! It also aborts the clients' sockets. A client that waits for an answer sends nothing, and so would never get a reset.
+//! It also aborts the clients' sockets. A client that waits for an answer sends nothing, and so gets no reset.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
