@@ -110,7 +110,8 @@ class Vm(Host):
         options += f" tsc=reliable no_timer_check nosoftlockup audit=0 transparent_hugepage=never NUMBER={self.number}"
         command = "qemu-system-x86_64 -nodefaults -display none -serial stdio -accel tcg,tb-size=512".split()
         # This processor has instructions for AES, and lacks AVX, which is slow to emulate.
-        command += ["-cpu", "Westmere,+rdrand", "-m", megabytes, "-append", options]
+        # It also lacks cmpxchg16b: QEMU 7.2 can corrupt the flags there, which crashes a busy kernel.
+        command += ["-cpu", "Westmere,+rdrand,-cx16", "-m", megabytes, "-append", options]
         command += ["-kernel", f"{kernel}/vmlinuz", "-initrd", f"{kernel}/initrd"]
         for disk in ("root", "copies"):
             command += ["-drive", f"file={self.folder}/{disk}.img,if=virtio,format=raw,cache=unsafe,discard=unmap"]
