@@ -75,12 +75,15 @@ fn import_image(cluster: &Cluster) {
 }
 
 /// Waits until the set is at rest, and two replicas stream from the primary. Returns the primary's host.
+/// Patroni promotes only the standby that it has recorded, and PostgreSQL calls one `sync` before that.
 #[track_caller]
 fn await_members(cluster: &Cluster) -> usize {
     let script = r#"kubectl rollout status --timeout 10s statefulset db >/dev/null
         primary=$(kubectl get endpoints db -o jsonpath={.metadata.annotations.leader})
+        standby=$(kubectl get endpoints db-sync -o jsonpath={.metadata.annotations.sync_standby})
         echo $(timeout 20 kubectl exec "$primary" -- psql -h /tmp -U postgres -Atc "select sync_state from pg_stat_replication
-            where state = 'streaming' and reply_time > now() - interval '11s' order by 1")
+            where state = 'streaming' and reply_time > now() - interval '11s'
+            and (sync_state = 'async' or application_name = '$standby') order by 1")
         kubectl get pod "$primary" -o jsonpath={.spec.nodeName}"#;
     let mut host = None;
     eventually(LATER * 8, "two replicas follow the primary", || {
