@@ -159,7 +159,7 @@ fn chosen<A: Address>(body: &[u8], gone: &mut impl FnMut(&Connection<A>) -> bool
     gone(&connection).then(|| Key { reply: reply.to_vec(), id: id.unwrap_or_default().to_vec() })
 }
 
-/// One direction of a connection.
+/// The addresses and ports of a connection in one direction.
 struct Tuple<A> {
     source: A,
     destination: A,

@@ -31,7 +31,7 @@ pub(super) struct Facts {
     pub(super) total_bytes: u64,
     pub(super) free_inodes: u64,
     pub(super) total_inodes: u64,
-    /// What replicated volumes need and this host lacks, as the rest of a sentence.
+    /// The software for replicated volumes that this host lacks, as the rest of a sentence.
     pub(super) lack_of_drbd: Option<String>,
     pub(super) has_block_copies: bool,
     /// A skep daemon runs on this host.
