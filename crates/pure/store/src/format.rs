@@ -34,8 +34,10 @@ impl Format {
     pub const RESOURCES: Self = Self(2);
     /// Format of release 0.3.0.
     pub const THIRD: Self = Self(3);
+    /// Format of release 0.4.0.
+    pub const FOURTH: Self = Self(4);
     /// Newest format that this program reads and writes.
-    pub const NEWEST: Self = Self::THIRD;
+    pub const NEWEST: Self = Self::FOURTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Self::FIRST
