@@ -155,7 +155,7 @@ async fn update(
         _ => return Err(ApiError::invalid("unsupported registryAuthFrom value")),
     };
     let intent = match query.text("rollback") {
-        "" => {
+        "" | "none" => {
             let spec = parse_spec(body, &headers)?;
             Intent::UpdateService { reference, version, spec, credentials, pin_image: api < CLIENTS_PIN_SINCE }
         }
