@@ -52,6 +52,8 @@ features! {
     NetfilterEgress = "netfilter-egress",
     /// nf_tables tables that only their owner can change and that outlive it (`owner,persist`); Linux 6.9.
     NftablesOwner = "nftables-owner",
+    /// A time namespace for each container; Linux 5.6 with `CONFIG_TIME_NS`.
+    TimeNamespace = "time-namespace",
 }
 
 impl fmt::Display for KernelFeature {
