@@ -33,13 +33,19 @@ pub enum Error {
     BindingKey(#[from] base64::DecodeError),
     #[error("the order has no authorization")]
     NoAuthorization,
-    #[error("the server does not offer this challenge; wildcards need dnschallenge")]
-    ChallengeNotOffered,
+    #[error(
+        "for {name} the server offers {offered}, but the resolver uses {allowed}: change its tlschallenge or \
+         httpchallenge; wildcards need dnschallenge"
+    )]
+    ChallengeNotOffered { name: String, allowed: String, offered: String },
     /// The answer to a challenge did not reach the proxies. The text is the caller's reason.
     #[error("{0}")]
     NotPublished(String),
-    #[error(transparent)]
-    ChallengeFailed(Box<instant_acme::Problem>),
+    /// All challenges that an attempt has tried, in their order.
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; then "))]
+    ChallengesFailed(Vec<FailedChallenge>),
+    #[error("the server has not finished the order within {0}")]
+    OrderUnfinished(String),
     #[error("the server refused the order")]
     OrderRefused,
     #[error(transparent)]
@@ -58,6 +64,16 @@ pub enum Error {
     HookNotRun { hook: String, error: io::Error },
     #[error("{hook} ended with {status}: {stderr:.500}")]
     HookFailed { hook: String, status: ExitStatus, stderr: String },
+}
+
+/// The text begins with the server's problem, which makes it a `skep_model::certificate::is_public_reason`.
+#[derive(Debug, thiserror::Error)]
+#[error("{problem} with the challenge {kind}")]
+pub struct FailedChallenge {
+    pub(crate) kind: String,
+    pub(crate) problem: instant_acme::Problem,
+    /// The resolver allows another challenge, the server offers it, and it may pass.
+    pub(crate) has_alternative: bool,
 }
 
 /// An answer 429 or 503 of an ACME server.

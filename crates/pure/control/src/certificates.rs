@@ -371,7 +371,7 @@ fn next_try(failure: &FailedOrder) -> Timestamp {
 fn lacks_port(challenge: &ChallengeType, facts: Facts<'_>) -> bool {
     match challenge {
         ChallengeType::Http => (facts.lacks_port)(80),
-        ChallengeType::TlsAlpn => (facts.lacks_port)(443),
+        ChallengeType::TlsAlpn | ChallengeType::Either => (facts.lacks_port)(443),
         ChallengeType::Dns(_) => false,
     }
 }

@@ -61,8 +61,10 @@ pub fn wanted(config: &Config) -> BTreeMap<String, Issuer> {
     let issuer_of = |name: &str| issuer(config, name, config.certificates.get(name)?);
     let is_covered = |name: &str, issuer: &Issuer| {
         let parent = name.split_once('.').filter(|(first, _)| *first != "*");
-        !matches!(issuer, Issuer::Acme(Resolver { challenge: Challenge::Http | Challenge::TlsAlpn, .. }))
-            && parent.and_then(|(_, parent)| issuer_of(&format!("*.{parent}"))).as_ref() == Some(issuer)
+        !matches!(
+            issuer,
+            Issuer::Acme(Resolver { challenge: Challenge::Http | Challenge::TlsAlpn | Challenge::Either, .. })
+        ) && parent.and_then(|(_, parent)| issuer_of(&format!("*.{parent}"))).as_ref() == Some(issuer)
     };
     let all = config.certificates.keys().filter_map(|name| Some((name.clone(), issuer_of(name)?)));
     all.filter(|(name, issuer)| !is_covered(name, issuer)).collect()

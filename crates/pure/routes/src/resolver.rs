@@ -40,7 +40,23 @@ pub struct Resolver {
 pub enum Challenge {
     Http,
     TlsAlpn,
+    /// Whichever of those two the server offers, and passes. A CDN in front lets only the one by HTTP through.
+    Either,
     Dns(Box<DnsChallenge>),
+}
+
+impl Challenge {
+    /// Returns the challenges that [`Self::Either`] tries in one attempt, after so many have failed in a row.
+    ///
+    /// Let's Encrypt allows five failed validations of a name in an hour, and one a day in the long run. So while
+    /// attempts follow quickly, and once they are daily, they take turns.
+    pub fn turns(failures: u32) -> &'static [Self] {
+        match failures {
+            0 | 4..=6 => &[Self::TlsAlpn, Self::Http],
+            _ if failures % 2 == 1 => &[Self::Http],
+            _ => &[Self::TlsAlpn],
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -113,7 +129,7 @@ impl Default for Resolver {
             email: None,
             roots: String::new(),
             binding: None,
-            challenge: Challenge::TlsAlpn,
+            challenge: Challenge::Either,
             key_type: KeyType::Ec256,
             preferred_chain: None,
             profile: None,
@@ -149,15 +165,25 @@ pub(crate) fn resolver(options: &mut Options, files: &Files) -> Result<Resolver>
     ];
     // Certificates are kept in the swarm's state, and every entry point answers challenges.
     options.text("storage");
-    let http = options.switched("httpchallenge", |section| Ok(section.text("entrypoint")))?.map(|_| Challenge::Http);
-    let alpn = options.flag("tlschallenge")?.then_some(Challenge::TlsAlpn);
+    let is_set = |key| options.peek(key).is_some_and(|value| !value.is_empty());
+    let (is_http_set, is_alpn_set) = (is_set("httpchallenge"), is_set("tlschallenge"));
+    let http = options.switched("httpchallenge", |section| Ok(section.text("entrypoint")))?.is_some();
+    let by_port = match (options.flag("tlschallenge")?, http) {
+        (true, true) => Challenge::Either,
+        (true, false) => Challenge::TlsAlpn,
+        (false, true) => Challenge::Http,
+        // To switch one off is to choose the other.
+        (false, false) if is_http_set => Challenge::TlsAlpn,
+        (false, false) if is_alpn_set => Challenge::Http,
+        (false, false) => Challenge::Either,
+    };
     let dns = options.switched("dnschallenge", |section| dns_challenge(section, files))?;
     Ok(Resolver {
         directory: options.text("caserver").unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
         email: options.text("email"),
         roots: options.files("cacertificates", files)?,
         binding: options.switched("eab", |eab| Ok((eab.required("kid")?, eab.required("hmacencoded")?)))?,
-        challenge: dns.map(|dns| Challenge::Dns(Box::new(dns))).or(alpn).or(http).unwrap_or(Challenge::TlsAlpn),
+        challenge: dns.map_or(by_port, |dns| Challenge::Dns(Box::new(dns))),
         key_type: options.choice("keytype", &KEY_TYPES)?.unwrap_or(KeyType::Ec256),
         preferred_chain: options.text("preferredchain"),
         profile: options.text("profile"),
@@ -270,6 +296,34 @@ mod tests {
         assert!(matches!(dns.provider, DnsProvider::Cloudflare(api) if api.token.0 == "PRIVATE"));
         assert!(is_credential("certificatesResolvers.a.acme.dnsChallenge.rfc2136.tsigSecret"));
         assert!(!is_credential("certificatesresolvers.a.acme.dnschallenge.cloudflare.tokenfile"));
+    }
+
+    #[test]
+    fn either_challenge_may_prove_a_name_unless_the_settings_choose_one() {
+        for (text, challenge) in [
+            ("email=a@b.test", Challenge::Either),
+            ("tlschallenge=true httpchallenge=true", Challenge::Either),
+            ("tlschallenge=true", Challenge::TlsAlpn),
+            ("httpchallenge=false", Challenge::TlsAlpn),
+            ("httpchallenge.entrypoint=web", Challenge::Http),
+            ("tlschallenge=false", Challenge::Http),
+        ] {
+            assert_eq!(read(text).unwrap().challenge, challenge, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_keeps_failing_stays_within_lets_encrypts_limits_and_has_both_challenges_tried() {
+        let (mut now, mut validations) = (Duration::ZERO, Vec::new());
+        for failures in 0..20 {
+            validations.extend(Challenge::turns(failures).iter().map(|_| now));
+            let within = |time| validations.iter().filter(|at| now - **at < time).count();
+            assert!(within(Duration::from_hours(1)) <= 5, "{failures}");
+            assert!(failures < 8 || within(Duration::from_hours(24)) == 1, "{failures}");
+            let two_attempts = [failures, failures + 1].map(Challenge::turns).concat();
+            assert!(two_attempts.contains(&Challenge::Http) && two_attempts.contains(&Challenge::TlsAlpn));
+            now += crate::certificates::retry_delay(failures + 1);
+        }
     }
 
     #[test]

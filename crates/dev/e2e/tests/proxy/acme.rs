@@ -16,10 +16,15 @@ printf 'Content-Type: text/plain\r\n\r\n'"#;
 
 /// Starts pebble and its name server, and adds the resolvers `default`, `http` and `dns`.
 fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
+    start_with(swarm, lifetime_seconds, 443, "tlschallenge")
+}
+
+/// `tls_port` is where pebble looks for the challenge by TLS, and `default` has settings of that resolver.
+fn start_with(swarm: &Swarm, lifetime_seconds: u32, tls_port: u16, default: &str) -> [Following; 2] {
     let machine = swarm.lab.machine_address();
     let config = serde_json::json!({ "pebble": {
         "listenAddress": format!("{machine}:14000"), "managementListenAddress": format!("{machine}:15000"),
-        "certificate": "server", "privateKey": "server", "httpPort": 80, "tlsPort": 443,
+        "certificate": "server", "privateKey": "server", "httpPort": 80, "tlsPort": tls_port,
         "certificateValidityPeriod": lifetime_seconds,
         "externalAccountBindingRequired": true, "externalAccountMACKeys": { "id": "A".repeat(64) },
     }});
@@ -27,7 +32,8 @@ fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
     swarm.write("hook", &HOOK.replace("MACHINE", &machine));
     swarm.sh(&format!("{AUTHORITY}; bundle server IP:$MACHINE; chmod +x hook")).ok();
     let servers = [
-        "exec env PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver $MACHINE:8053",
+        "exec env PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 PEBBLE_AUTHZREUSE=0 \
+            pebble -config pebble.json -dnsserver $MACHINE:8053",
         "exec pebble-challtestsrv -defaultIPv4 $NODE3 -defaultIPv6= -http01= -https01= -tlsalpn01= \
             -dns01 $MACHINE:8053 -management $MACHINE:8055",
     ];
@@ -39,7 +45,7 @@ fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
         "A".repeat(64)
     );
     for (name, own) in [
-        ("default", "tlschallenge"),
+        ("default", default),
         ("http", "httpchallenge.entrypoint=web keytype=RSA2048"),
         ("dns", "dnschallenge.hook=$PWD/hook dnschallenge.delaybeforecheck=0 dnschallenge.resolvers=$MACHINE:8053"),
     ] {
@@ -124,4 +130,15 @@ fn renewals_cut_nothing_and_refusals_are_explained() {
     swarm.sh("skep settings set alerts.delay=1ms").ok();
     swarm.soon("skep alert ls", "elsewhere.test has no certificate: API error");
     assert_eq!(pebble.seen().lines().filter(|line| line.contains("order") && line.contains("set INVALID")).count(), 1);
+}
+
+/// A CDN ends TLS itself, so the authority reaches only port 80 of the swarm.
+#[test]
+fn behind_a_cdn_a_name_gets_its_certificate_and_its_renewal_with_the_default_challenge() {
+    let Some(swarm) = Swarm::start(1, 2) else { return };
+    let [pebble, _names] = start_with(&swarm, 9, 444, "keytype=EC256");
+    swarm.sh("skep proxy set entrypoints.web.http.redirections.entrypoint.to=websecure").ok();
+    swarm.create("a", 1, "-l skep.http=https://a.test");
+    swarm.soon("get --cacert root.pem https://a.test", "name=a");
+    eventually(LATER, "a renewal", || pebble.seen().matches("Issued certificate").count() > 1);
 }

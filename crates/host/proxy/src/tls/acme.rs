@@ -1,39 +1,33 @@
 //! Orders certificates by ACME (RFC 8555).
 
 mod action;
+mod challenges;
 mod cloudflare;
 mod dns;
 mod lookup;
+mod polling;
 mod renewal;
 mod rfc2136;
 #[cfg(test)]
 mod tests;
 mod transport;
 
-use std::net::IpAddr;
-use std::time::Duration;
-
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use futures_util::future::{BoxFuture, join_all};
-use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder, Order,
-    OrderStatus, RetryPolicy,
-};
-use rcgen::{CertificateParams, CustomExtension, DistinguishedName, DnType};
+use futures_util::future::BoxFuture;
+use instant_acme::{Account, ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus};
+use rcgen::{CertificateParams, DistinguishedName, DnType};
 use skep_routes::resolver::{Challenge, Resolver};
 
-use self::action::Action;
-use self::dns::DnsRecord;
-use self::lookup::Lookup;
+use self::challenges::Proof;
+use self::polling::{ISSUANCE_PATIENCE, poll};
 pub use self::renewal::{RenewalInformation, renewal_information};
 use self::transport::Http;
-use super::{authority, keys, pem};
+use super::{keys, pem};
 pub use crate::error::Throttled;
 use crate::{Error, boxed};
 
 pub(crate) const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 const MAX_ALTERNATE_CHAINS: usize = 8;
-const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 
 /// Callback that sends the answer to a challenge to all proxies. It takes the path or name that the ACME server will
 /// ask for, and the answer.
@@ -48,6 +42,8 @@ pub struct Wanted<'a> {
     pub key: &'a str,
     /// The chain that the order renews.
     pub replaced: Option<&'a str>,
+    /// Number of attempts that have failed in a row, which decides what [`Challenge::Either`] tries.
+    pub failures: u32,
 }
 
 /// Creates an account, and returns its credentials.
@@ -95,15 +91,7 @@ pub async fn order<'a>(
     let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
     let names = Vec::from_iter(wanted.names.iter().map(|(name, _)| name.clone()));
     let key = keys::read(wanted.key)?;
-    let mut order = place(&account, &names, resolver.profile.as_deref(), wanted.replaced).await?;
-    let mut records = Vec::new();
-    let proved = prove(&mut order, wanted.names, publish, &mut records).await;
-    for record in records {
-        if let Err(error) = record.apply(Action::Cleanup).await {
-            tracing::warn!(?names, %error, "cannot remove the DNS record of a challenge");
-        }
-    }
-    proved?;
+    let mut order = proved_order(&account, resolver, wanted, publish).await?;
 
     let mut parameters = CertificateParams::new(names.clone())?;
     parameters.distinguished_name = DistinguishedName::new();
@@ -111,7 +99,8 @@ pub async fn order<'a>(
         parameters.distinguished_name.push(DnType::CommonName, name);
     }
     order.finalize_csr(parameters.serialize_request(&key)?.der()).await?;
-    let mut chain = order.poll_certificate(&POLLING).await?;
+    poll(&mut order, OrderStatus::Valid, ISSUANCE_PATIENCE).await?;
+    let mut chain = order.certificate().await?.ok_or(Error::NoCertificate)?;
     if let Some(root) = resolver.preferred_chain.as_ref().filter(|root| root_name(&chain).as_ref() != Some(root)) {
         match alternate_chain(&account, &http, root).await {
             Some(preferred) => chain = preferred,
@@ -119,6 +108,28 @@ pub async fn order<'a>(
         }
     }
     Ok(chain)
+}
+
+/// Returns an order whose names are proved. A failed challenge ends its order, so the other one needs a second.
+async fn proved_order(
+    account: &Account,
+    resolver: &Resolver,
+    wanted: &Wanted<'_>,
+    publish: &Publish<'_>,
+) -> Result<Order, Error> {
+    let names = Vec::from_iter(wanted.names.iter().map(|(name, _)| name.clone()));
+    let mut tried = Vec::new();
+    for preferred in Challenge::turns(wanted.failures) {
+        let mut order = place(account, &names, resolver.profile.as_deref(), wanted.replaced).await?;
+        match (Proof { names: wanted.names, preferred }).give(&mut order, publish).await {
+            Ok(()) => return Ok(order),
+            Err(Error::ChallengesFailed(failed)) => tried.extend(failed),
+            Err(error) => return Err(error),
+        }
+        let Some(failed) = tried.last().filter(|failed| failed.has_alternative) else { break };
+        tracing::info!(?names, reason = %failed, "a challenge has failed, and the other may pass");
+    }
+    Err(Error::ChallengesFailed(tried))
 }
 
 /// Places an order. One that names the certificate that it replaces is exempt from rate limits.
@@ -159,91 +170,4 @@ async fn alternate_chain(account: &Account, http: &Http, root: &str) -> Option<S
         }
     }
     None
-}
-
-/// Finds one of the order's names. Nothing is proved for another name that the server asks for.
-fn challenge_for<'a>(names: &'a [(String, Challenge)], name: &str) -> Result<(&'a Challenge, ChallengeType), Error> {
-    let plain = |name: &str| {
-        name.parse::<IpAddr>().map_or_else(|_| name.trim_start_matches("*.").to_lowercase(), |ip| ip.to_string())
-    };
-    let exact = names.iter().find(|(own, _)| own == name);
-    let (_, how) =
-        exact.or_else(|| names.iter().find(|(own, _)| plain(own) == plain(name))).ok_or(Error::NoAuthorization)?;
-    let kind = match how {
-        Challenge::Http => ChallengeType::Http01,
-        Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
-        Challenge::Dns(_) => ChallengeType::Dns01,
-    };
-    Ok((how, kind))
-}
-
-/// Answers the order's challenges and waits for the verdict. The caller must remove the `records` from DNS, also after
-/// an error.
-async fn prove<'a>(
-    order: &mut Order,
-    names: &'a [(String, Challenge)],
-    publish: &Publish<'_>,
-    records: &mut Vec<DnsRecord<'a>>,
-) -> Result<(), Error> {
-    // A wildcard and its domain share a record, so the server may look only when all answers are there.
-    present(order, names, publish, records).await?;
-    if join_all(records.iter().map(DnsRecord::spread)).await.contains(&false) {
-        let name = names.first().map(|(name, _)| name);
-        tracing::warn!(name, "the zone's name servers did not show the record of a challenge; trying anyway");
-    }
-    let mut authorizations = order.authorizations();
-    while let Some(mut authorization) = authorizations.next().await.transpose()? {
-        if authorization.status == AuthorizationStatus::Pending {
-            let (_, kind) = challenge_for(names, &authorization.identifier().to_string())?;
-            authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?.set_ready().await?;
-        }
-    }
-    if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
-        return Ok(());
-    }
-    let mut authorizations = order.authorizations();
-    while let Some(mut authorization) = authorizations.next().await.transpose()? {
-        if let Some(problem) =
-            authorization.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone())
-        {
-            return Err(Error::ChallengeFailed(Box::new(problem)));
-        }
-    }
-    Err(Error::OrderRefused)
-}
-
-/// Puts the answer to each open challenge where the server will look for it.
-async fn present<'a>(
-    order: &mut Order,
-    names: &'a [(String, Challenge)],
-    publish: &Publish<'_>,
-    records: &mut Vec<DnsRecord<'a>>,
-) -> Result<(), Error> {
-    let mut authorizations = order.authorizations();
-    while let Some(mut authorization) = authorizations.next().await.transpose()? {
-        if authorization.status != AuthorizationStatus::Pending {
-            continue;
-        }
-        let name = authorization.identifier().to_string();
-        let (how, kind) = challenge_for(names, &name)?;
-        let challenge = authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?;
-        let answer = challenge.key_authorization();
-        match how {
-            Challenge::Http => {
-                publish(format!("{CHALLENGE_PATH}{}", challenge.token), answer.as_str().to_owned()).await?
-            }
-            Challenge::TlsAlpn => {
-                let mut parameters = CertificateParams::new([name.clone()])?;
-                parameters.custom_extensions.push(CustomExtension::new_acme_identifier(answer.digest().as_ref()));
-                publish(name, authority::self_signed(&parameters)?).await?;
-            }
-            Challenge::Dns(dns) => {
-                let record = DnsRecord::locate(dns, Lookup::new(&dns.resolvers), &name, answer.dns_value()).await;
-                let applied = record.apply(Action::Present).await;
-                records.push(record);
-                applied?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -13,8 +13,8 @@ use skep_control::certificates::requests::{self, Job};
 use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, current_chain, outcome};
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::certificate::{Challenge, FailedOrder, LOCAL_ISSUER, Signer};
-use skep_model::certificate_request::{KeyType, SignedKey};
+use skep_model::certificate::{Certificate, Challenge, FailedOrder, LOCAL_ISSUER, Signer};
+use skep_model::certificate_request::{CertificateRequest, KeyType, SignedKey};
 use skep_model::error::sentence;
 use skep_model::resource::Resource;
 use skep_os::locked;
@@ -152,6 +152,11 @@ async fn inquire(inquiries: Vec<Inquiry>, handle: LoopHandle) -> Done {
     Done::Inquiries(answers)
 }
 
+/// Returns the number of orders that have failed in a row.
+fn count(failure: Option<&FailedOrder>) -> u32 {
+    failure.map_or(0, |failure| failure.count)
+}
+
 async fn new_key(key_type: KeyType, is_pkcs8: bool) -> Result<String, skep_proxy::Error> {
     skep_os::blocking(move || keys::generate(key_type, is_pkcs8)).await
 }
@@ -236,7 +241,12 @@ impl Orders {
             Signatory::OwnKey => signing::sign(wish, key, None)?,
             Signatory::Authority(authority) => signing::sign(wish, key, Some(authority))?,
             Signatory::Acme { account, names } => {
-                let wanted = acme::Wanted { names, common_name: wish.common_name(), key: &key, replaced: None };
+                let view = self.consensus.view();
+                let request = view.get::<CertificateRequest>(&job.object);
+                let failures = count(request.and_then(|request| request.status.attempt.failure.as_ref()));
+                drop(view);
+                let wanted =
+                    acme::Wanted { names, common_name: wish.common_name(), key: &key, replaced: None, failures };
                 let chain = self.order_by_acme(account, &wanted).await?;
                 SignedKey { key, chain, authority: String::new() }
             }
@@ -249,9 +259,19 @@ impl Orders {
             Issuer::Acme(resolver) => {
                 let key = new_key(resolver.key_type, true).await?;
                 let names = [(order.name.clone(), resolver.challenge.clone())];
-                let replaced = current_chain(&self.consensus.view(), &order.name, &order.issuer).map(str::to_owned);
-                let wanted =
-                    acme::Wanted { names: &names, common_name: None, key: &key, replaced: replaced.as_deref() };
+                let view = self.consensus.view();
+                let replaced = current_chain(&view, &order.name, &order.issuer).map(str::to_owned);
+                let stored = view.get::<Certificate>(&order.name);
+                let of_this_issuer = stored.filter(|stored| stored.spec.issuer == order.issuer.name());
+                let failures = count(of_this_issuer.and_then(|stored| stored.status.failure.as_ref()));
+                drop(view);
+                let wanted = acme::Wanted {
+                    names: &names,
+                    common_name: None,
+                    key: &key,
+                    replaced: replaced.as_deref(),
+                    failures,
+                };
                 let chain = self.order_by_acme(resolver, &wanted).await?;
                 Ok(key + &chain)
             }

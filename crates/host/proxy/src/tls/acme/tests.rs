@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -15,7 +16,11 @@ use skep_model::error::sentence;
 use skep_routes::resolver::{Cloudflare, Credential, DnsChallenge, DnsProvider, Rfc2136, TsigKey};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use super::action::Action;
+use super::dns::DnsRecord;
+use super::lookup::Lookup;
 use super::*;
+use crate::tls::authority;
 
 type Reply = (u16, Vec<(&'static str, String)>, String);
 
@@ -44,7 +49,7 @@ async fn serve(answer: impl Fn(&str, Request<Value>) -> Reply + Send + Sync + 's
     url
 }
 
-/// An ACME server for which every name is proved already. It does not check signatures.
+/// An ACME server that does not check signatures. Unless it has `offered` challenges, every name is proved already.
 #[derive(Default)]
 struct Authority {
     chains: [String; 2],
@@ -53,6 +58,14 @@ struct Authority {
     /// Answers to the next new orders.
     refusals: Vec<Reply>,
     is_finalized: bool,
+    /// Challenges, each with the type of the problem with which it fails.
+    offered: Vec<(&'static str, Option<&'static str>)>,
+    /// The challenge that the present order has tried.
+    chosen: Option<usize>,
+    /// The challenges that all orders have tried.
+    tried: Vec<&'static str>,
+    /// Answers to the next looks at a finalized order.
+    delays: Vec<Reply>,
 }
 
 impl Authority {
@@ -80,6 +93,8 @@ impl Authority {
                 "certificate": at("chain/0"), "replaces": payload["replaces"] })
         };
         let id = renewal::identifier(&self.chains[0]).unwrap();
+        let challenge = |(kind, _): &(&str, _)| json!({ "type": kind, "url": at(&format!("challenge/{kind}")), "status": "pending", "token": "t" });
+        let problem = self.chosen.and_then(|chosen| self.offered[chosen].1);
         let body = match &request.uri().path()[1..] {
             "directory" => {
                 json!({ "newNonce": at("nonce"), "newAccount": at("account"), "newOrder": at("order"), "renewalInfo": at("ari") })
@@ -87,11 +102,26 @@ impl Authority {
             "nonce" | "account" => json!({}),
             "order" => {
                 self.replaced.push(payload["replaces"].clone());
+                self.chosen = None;
                 return self.refusals.pop().unwrap_or((201, Vec::new(), order("ready").to_string()));
             }
             "authorization" => {
-                json!({ "identifier": { "type": "dns", "value": "a.test" }, "status": "valid", "challenges": [] })
+                let mut challenges = Vec::from_iter(self.offered.iter().map(challenge));
+                if let Some((chosen, problem)) = self.chosen.zip(problem) {
+                    challenges = vec![challenges[chosen].take()];
+                    challenges[0]["error"] = json!({ "type": format!("urn:ietf:params:acme:error:{problem}") });
+                }
+                let status = if challenges.is_empty() { "valid" } else { "pending" };
+                json!({ "identifier": { "type": "dns", "value": "a.test" }, "status": status, "challenges": challenges })
             }
+            path if let Some(kind) = path.strip_prefix("challenge/") => {
+                self.chosen = self.offered.iter().position(|(offered, _)| *offered == kind);
+                let chosen = &self.offered[self.chosen.unwrap()];
+                self.tried.push(chosen.0);
+                challenge(chosen)
+            }
+            "state" if problem.is_some() => order("invalid"),
+            "state" if self.is_finalized && !self.delays.is_empty() => return self.delays.remove(0),
             "finalize" => {
                 self.is_finalized = true;
                 order("processing")
@@ -115,10 +145,66 @@ impl Authority {
 
 async fn order_again(resolver: &Resolver, credentials: &str, replaced: Option<&str>) -> Result<String, Error> {
     let key = keys::generate(resolver.key_type, true)?;
-    let wanted =
-        Wanted { names: &[("a.test".to_owned(), resolver.challenge.clone())], common_name: None, key: &key, replaced };
-    let chain = order(resolver, credentials, &wanted, &|_, _| unreachable!("the name is proved")).await?;
+    let names = &[("a.test".to_owned(), resolver.challenge.clone())];
+    let wanted = Wanted { names, common_name: None, key: &key, replaced, failures: 0 };
+    let chain = order(resolver, credentials, &wanted, &|_, _| Box::pin(async { Ok(()) })).await?;
     Ok(key + &chain)
+}
+
+/// Returns the challenges that an attempt has tried, and its error.
+async fn attempt(challenge: Challenge, offered: &[(&'static str, Option<&'static str>)]) -> (String, Option<String>) {
+    let (server, usual, credentials) = Authority::start().await;
+    server.lock().unwrap().offered = offered.to_vec();
+    let outcome = order_again(&Resolver { challenge, ..usual }, &credentials, None).await;
+    let tried = server.lock().unwrap().tried.join(" ");
+    (tried, outcome.err().map(|error| sentence(&error)))
+}
+
+#[tokio::test]
+async fn a_certificate_comes_by_whichever_challenge_is_offered_and_passes() {
+    let direct = [("http-01", None), ("tls-alpn-01", None)];
+    assert_eq!(attempt(Challenge::Either, &direct).await, ("tls-alpn-01".into(), None));
+    let behind_cdn = [("http-01", None), ("tls-alpn-01", Some("tls"))];
+    assert_eq!(attempt(Challenge::Either, &behind_cdn).await, ("tls-alpn-01 http-01".into(), None));
+    let without_alpn = [("dns-01", None), ("http-01", None)];
+    assert_eq!(attempt(Challenge::Either, &without_alpn).await, ("http-01".into(), None));
+}
+
+#[tokio::test]
+async fn a_challenge_that_the_settings_choose_is_the_only_one_tried() {
+    let (tried, error) = attempt(Challenge::TlsAlpn, &[("http-01", None), ("tls-alpn-01", Some("tls"))]).await;
+    assert_eq!((tried.as_str(), error.is_some()), ("tls-alpn-01", true));
+    let (tried, error) = attempt(Challenge::TlsAlpn, &[("dns-01", None), ("http-01", None)]).await;
+    let error = error.unwrap();
+    assert!(
+        tried.is_empty() && error.contains("offers dns-01 or http-01, but the resolver uses tls-alpn-01"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn the_error_names_each_challenge_that_was_tried_and_none_is_tried_in_vain() {
+    let (_, error) = attempt(Challenge::Either, &[("http-01", Some("connection")), ("tls-alpn-01", Some("tls"))]).await;
+    assert_eq!(
+        error.unwrap(),
+        "API error (urn:ietf:params:acme:error:tls) with the challenge tls-alpn-01; then API error \
+         (urn:ietf:params:acme:error:connection) with the challenge http-01"
+    );
+    let unresolved = [("http-01", Some("dns")), ("tls-alpn-01", Some("dns"))];
+    assert_eq!(attempt(Challenge::Either, &unresolved).await.0, "tls-alpn-01");
+    assert_eq!(attempt(Challenge::Either, &[("http-01", Some("connection"))]).await.0, "http-01");
+}
+
+#[tokio::test]
+async fn an_order_that_stays_processing_is_awaited_through_errors_and_long_retry_afters() {
+    let (server, resolver, credentials) = Authority::start().await;
+    let processing = json!({ "status": "processing", "authorizations": [], "finalize": "" }).to_string();
+    let in_a_day = vec![("retry-after", "86400".to_owned())];
+    server.lock().unwrap().delays = vec![(200, in_a_day, processing), (502, Vec::new(), "<html>".into())];
+    order_again(&resolver, &credentials, None).await.unwrap();
+    assert!(server.lock().unwrap().delays.is_empty());
+    let waited: Duration = polling::pauses(ISSUANCE_PATIENCE).sum();
+    assert!((60..62).contains(&(waited.as_secs() / 60)), "{waited:?}");
 }
 
 #[tokio::test]
