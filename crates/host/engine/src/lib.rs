@@ -36,6 +36,7 @@ mod shipped;
 mod spec;
 mod sys;
 mod throttle;
+mod top;
 mod user_namespace;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.

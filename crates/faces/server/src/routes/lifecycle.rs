@@ -72,20 +72,16 @@ async fn resize(State(state): State<ServerState>, Path(id): Path<String>, query:
     Ok(StatusCode::OK)
 }
 
-/// Arguments often hold the values of secrets.
+/// Arguments often hold the values of secrets. Only the last column has them, perhaps after the branch of a tree.
 fn without_arguments(top: &mut serde_json::Value) {
     let lines = top["Processes"].as_array_mut().into_iter().flatten();
     for command in lines.filter_map(|line| line.as_array_mut()?.last_mut()) {
-        *command = command.as_str().and_then(|words| words.split(' ').next()).into();
+        *command = command.as_str().and_then(|words| words.split_whitespace().find(|word| *word != "\\_")).into();
     }
 }
 
 async fn top(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<TopResponse>> {
-    let ps_args = match query.text("ps_args") {
-        "" => "-ef",
-        given => given,
-    };
-    let top = state.engine().top(&id, ps_args).await?;
+    let top = state.engine().top(&id, query.text("ps_args")).await?;
     Ok(Json(TopResponse { titles: top.titles, processes: top.processes }))
 }
 

@@ -1,14 +1,11 @@
 //! top and stats: a container's processes, and the resources that they use.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use skep_os::clock;
-use skep_os::file::text_or_empty;
 use skep_os::try_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -25,31 +22,18 @@ const NANOS_PER_TICK: u64 = 1_000_000_000 / TICKS;
 const PERIOD: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Accepts only `-ef` and `aux` as `ps_args`, because no `ps` program is run.
+    /// Lists a container's processes. `ps_args` has options of `ps`.
     #[boxed]
     pub async fn top(&self, key: &str, ps_args: &str) -> Result<Top> {
-        let container = self.find(key)?;
-        if !container.record().state.status.is_alive() {
-            return Err(EngineError::NotRunning(container.id.to_string()));
+        let record = self.find(key)?.record();
+        if !record.state.status.is_alive() {
+            return Err(EngineError::NotRunning(record.id.to_string()));
         }
-        let long = match ps_args.trim() {
-            "" | "-ef" => false,
-            "aux" | "-aux" => true,
-            other => {
-                return Err(EngineError::NotImplemented(format!(
-                    "ps arguments {other:?} are not supported: use -ef or aux"
-                )));
-            }
-        };
-        let cgroup = self.cgroup(&container.record());
-        let mut top = skep_os::blocking(move || top(&cgroup.pids(), long)).await;
+        let options = crate::top::Options::parse(ps_args)?;
         // Viewers may list processes, and `$(NAME)` puts the values of Secrets into arguments.
-        if container.record().setup().is_some_and(|setup| setup.has_secret_variables) {
-            for command in top.processes.iter_mut().filter_map(|line| line.last_mut()) {
-                command.truncate(command.find(' ').unwrap_or(command.len()));
-            }
-        }
-        Ok(top)
+        let hides_arguments = record.setup().is_some_and(|setup| setup.has_secret_variables);
+        let cgroup = self.cgroup(&record);
+        Ok(skep_os::blocking(move || crate::top::list(&cgroup.pids(), &options, hides_arguments)).await)
     }
 
     /// Returns one reading, with an earlier one as `previous` unless `one_shot`.
@@ -266,105 +250,6 @@ fn network(line: &str) -> Option<(String, NetworkStats)> {
     Some((name.trim().to_owned(), stats))
 }
 
-fn top(pids: &[i32], long: bool) -> Top {
-    let users = text_or_empty("/etc/passwd");
-    let boot = boot_time();
-    let titles: &[&str] = if long {
-        &["USER", "PID", "%CPU", "%MEM", "VSZ", "RSS", "TTY", "STAT", "START", "TIME", "COMMAND"]
-    } else {
-        &["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]
-    };
-    let mut pids = pids.to_vec();
-    pids.sort_unstable();
-    Top {
-        titles: titles.iter().map(|t| (*t).to_owned()).collect(),
-        processes: pids.into_iter().filter_map(|pid| process_line(pid, &users, boot, long)).collect(),
-    }
-}
-
-fn process_line(pid: i32, users: &str, boot: i64, long: bool) -> Option<Vec<String>> {
-    let folder = PathBuf::from(format!("/proc/{pid}"));
-    let stat = std::fs::read_to_string(folder.join("stat")).ok()?;
-    // The name is in parentheses and may contain anything.
-    let (head, tail) = stat.rsplit_once(')')?;
-    let name = head.split_once('(')?.1;
-    let field: Vec<&str> = tail.split_whitespace().collect();
-    let number = |index: usize| field.get(index).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
-    let uid = std::fs::metadata(&folder).ok()?.uid();
-    let user = users
-        .lines()
-        .find(|l| l.split(':').nth(2) == Some(&uid.to_string()))
-        .and_then(|l| l.split(':').next())
-        .map_or_else(|| uid.to_string(), str::to_owned);
-    let ticks = number(11) + number(12);
-    let started = boot + i64::try_from(number(19) / TICKS).unwrap_or(0);
-    let now = clock::now().0 / 1_000_000_000;
-    let lived = u64::try_from(now - started).unwrap_or(0).max(1);
-    let percent = ticks * 100 / TICKS / lived;
-    let command = command_line(&folder, name);
-    let terminal = terminal(number(4));
-    let time = ticks / TICKS;
-    let short_time = format!("{:02}:{:02}:{:02}", time / 3600, time / 60 % 60, time % 60);
-    let start = local_time(started, now);
-    if !long {
-        let parent = field.get(1)?.to_string();
-        return Some(vec![user, pid.to_string(), parent, percent.to_string(), start, terminal, short_time, command]);
-    }
-    let resident = number(21) * 4;
-    let memory = skep_os::memory::total_bytes() / 1024;
-    let tenths = (resident * 1000).checked_div(memory).unwrap_or(0);
-    Some(vec![
-        user,
-        pid.to_string(),
-        format!("{percent}.0"),
-        format!("{}.{}", tenths / 10, tenths % 10),
-        (number(20) / 1024).to_string(),
-        resident.to_string(),
-        terminal,
-        field.first()?.to_string(),
-        start,
-        format!("{}:{:02}", time / 60, time % 60),
-        command,
-    ])
-}
-
-fn command_line(folder: &Path, name: &str) -> String {
-    let bytes = std::fs::read(folder.join("cmdline")).unwrap_or_default();
-    if bytes.is_empty() {
-        return format!("[{name}]");
-    }
-    let words: Vec<_> = bytes.split(|b| *b == 0).filter(|w| !w.is_empty()).map(String::from_utf8_lossy).collect();
-    words.join(" ")
-}
-
-/// Name of a terminal, from tty_nr in /proc/pid/stat.
-fn terminal(number: u64) -> String {
-    let major = (number >> 8) & 0xfff;
-    let minor = (number & 0xff) | ((number >> 12) & 0xfff00);
-    match major {
-        136..=143 => format!("pts/{}", minor + (major - 136) * 256),
-        4 => format!("tty{minor}"),
-        _ => "?".to_owned(),
-    }
-}
-
-fn boot_time() -> i64 {
-    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    text.lines().find_map(|l| l.strip_prefix("btime ")).and_then(|n| n.trim().parse().ok()).unwrap_or(0)
-}
-
-/// Time in UTC: `14:05` for today, `Nov20` for an earlier day.
-fn local_time(seconds: i64, now: i64) -> String {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let day = 86_400;
-    if seconds / day == now / day {
-        return format!("{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60);
-    }
-    let text = skep_model::Timestamp::from_secs(seconds).to_string();
-    let month = text.get(5..7).and_then(|m| m.parse::<usize>().ok()).unwrap_or(1);
-    format!("{}{}", MONTHS[(month - 1).min(11)], text.get(8..10).unwrap_or("01"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -376,8 +261,5 @@ mod tests {
         let entry = blkio_v1("8:16 Read 4096").unwrap();
         assert_eq!((entry.major, entry.minor, entry.op.as_str(), entry.value), (8, 16, "read", 4096));
         assert_eq!(blkio_v2("8:0 rbytes=1 wbytes=2 rios=3").len(), 2);
-        assert_eq!((terminal(0x8803), terminal(0)), ("pts/3".to_owned(), "?".to_owned()));
-        let own = top(&[i32::try_from(std::process::id()).unwrap()], false);
-        assert_eq!((own.processes.len(), own.processes[0].len()), (1, 8));
     }
 }
