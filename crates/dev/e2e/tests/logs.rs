@@ -68,11 +68,18 @@ fn log_options_are_obeyed_or_refused() {
         lab.docker(1, "rm box").ok();
         said.lines().next().expect("a line").replace(&id, "ID")
     };
-    // conformance: works | docker run --log-opt labels, labels-regex, env, env-regex, tag | for json-file; docker logs --details shows them
+    // conformance: works | docker run --log-opt labels, labels-regex, env, env-regex, tag | for json-file and local; docker logs --details shows them
     let container = "--label a=1 --label c=2 -e E=5 -e G=6";
     assert_eq!(details(&format!("{container} --log-opt labels=a,b --log-opt env=E,F")), "E=5,a=1 said");
     assert_eq!(details(&format!("{container} --log-opt labels-regex=^c --log-opt env-regex=^G$")), "G=6,c=2 said");
     assert_eq!(details("--log-opt 'tag={{.Name}} {{ .ID }}/{{.ImageName}}'"), "tag=box+ID%2Fbusybox said");
+    // Docker takes them since 29.5.
+    if !lab.is_dockerd() {
+        assert_eq!(
+            details(&format!("{container} --log-driver local --log-opt labels=a --log-opt tag=t")),
+            "a=1,tag=t said"
+        );
+    }
     // conformance: works | docker run --log-opt mode=non-blocking, max-buffer-size | for json-file and local, which never block a container
     assert_eq!(details("--log-opt mode=non-blocking --log-opt max-buffer-size=1m"), " said");
     // conformance: works | docker run --log-opt compress | for json-file, and for local, which compresses by default

@@ -71,8 +71,7 @@ impl Driver {
 
     fn takes(self, option: &str) -> bool {
         match self {
-            Self::JsonFile => FILE.contains(&option) || ATTRIBUTES.contains(&option),
-            Self::Local => FILE.contains(&option),
+            Self::JsonFile | Self::Local => FILE.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Syslog => SYSLOG.contains(&option) || SYSLOG_TLS.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Journald => ATTRIBUTES.contains(&option),
             Self::Gelf => gelf::OPTIONS.contains(&option) || ATTRIBUTES.contains(&option),
@@ -327,6 +326,21 @@ mod tests {
             local(&[("max-file", "1")]),
             Err("compression cannot be enabled when max file count is 1".to_owned())
         );
+    }
+
+    #[test]
+    fn the_driver_local_adds_the_same_attributes_as_json_file() {
+        for driver in ["json-file", "local"] {
+            let mut record = ContainerRecord::named("box");
+            record.config.labels = options(&[("team", "shop"), ("tier", "web"), ("other", "x")]);
+            record.config.env = ["A=1", "B=2", "C=3"].map(str::to_owned).to_vec();
+            let config =
+                [("tag", "{{.Name}}"), ("labels", "team"), ("labels-regex", "^ti"), ("env", "A"), ("env-regex", "^B")];
+            record.host_config.log_config = LogConfig { driver: driver.to_owned(), config: options(&config) };
+            check(&record.host_config.log_config).unwrap();
+            let expected = options(&[("tag", "box"), ("team", "shop"), ("tier", "web"), ("A", "1"), ("B", "2")]);
+            assert_eq!(settings(&record).unwrap().unwrap().attributes, expected, "{driver}");
+        }
     }
 
     proptest::proptest! {
