@@ -26,6 +26,8 @@ mod tests;
 
 /// Docker's range for random ports, if the kernel does not name one.
 const DEFAULT_RANGE: (u16, u16) = (49153, 65535);
+/// Ports that the host's admin keeps for programs that ask for them by number, such as `8080,40000-40100`.
+const KEPT_PORTS: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
 /// A bound socket, which reserves a port until it is closed.
 #[derive(Debug)]
@@ -189,7 +191,10 @@ impl Ports {
         }
         let (first, last) = request.host_ports;
         let mut refusal = format!("Bind for {host_ip}:0 failed: all ports are allocated");
-        let candidates: Vec<u16> = if first == 0 { self.ephemeral_candidates() } else { (first..=last).collect() };
+        let candidates: Vec<u16> = match first {
+            0 => self.ephemeral_candidates(&skep_os::file::text_or_empty(KEPT_PORTS)),
+            _ => (first..=last).collect(),
+        };
         for port in candidates {
             match self.reserve_all(target, request, host_ip, both, port) {
                 Ok(keys) => {
@@ -272,11 +277,16 @@ impl Ports {
     }
 
     /// All ports of the range once, starting after the last one used: a released port is not given out again while
-    /// clients may still remember its container.
-    fn ephemeral_candidates(&self) -> Vec<u16> {
+    /// clients may still remember its container. `kept` is the text of [`KEPT_PORTS`], which are left out.
+    fn ephemeral_candidates(&self, kept: &str) -> Vec<u16> {
+        let range = |entry: &str| {
+            let (first, last) = entry.split_once('-').unwrap_or((entry, entry));
+            Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+        };
+        let kept: Vec<_> = kept.trim().split(',').filter_map(range).collect();
         let (first, last) = self.ephemeral;
         let start = self.next.clamp(first, last);
-        (start..=last).chain(first..start).collect()
+        (start..=last).chain(first..start).filter(|port| !kept.iter().any(|range| range.contains(port))).collect()
     }
 }
 

@@ -118,3 +118,10 @@ async fn an_ipv6_port_is_relayed_to_the_container_until_it_is_released() {
     };
     tokio::time::timeout(std::time::Duration::from_secs(10), refused).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_random_port_is_none_that_the_host_keeps_for_other_programs() {
+    let ports = Ports { ephemeral: (40_000, 40_005), next: 40_002, ..Ports::new(Relay::find(None)) };
+    assert_eq!(ports.ephemeral_candidates("\n"), [40_002, 40_003, 40_004, 40_005, 40_000, 40_001]);
+    assert_eq!(ports.ephemeral_candidates("80,40000,40002-40004\n"), [40_005, 40_001]);
+}
