@@ -53,8 +53,9 @@ use skep_boxed::boxed;
 
 pub use config::{AddressPool, AnswerFn, NetConfig};
 pub use error::{NetError, Result};
+pub use firewall::input::Inbound;
 pub use net::Net;
-pub use preflight::{firewall_obstacles, has_free_subnet};
+pub use preflight::{closed_ports, firewall_obstacles, has_free_subnet};
 pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
 pub use relay::RelayService;

@@ -25,6 +25,7 @@ use crate::bridge::Stored;
 use crate::config::NetConfig;
 use crate::dataplane::{ApplyReport, overlay_path};
 use crate::error::Result;
+use crate::firewall::input::{self, Inbound};
 use crate::host::{Host, OverlayInfo};
 use crate::nft::watch::Watch;
 use crate::proxy_sockets::ProxySockets;
@@ -365,11 +366,19 @@ impl Net {
         tasks.iter().zip(answers).filter_map(|(task, answer)| Some((*task, answer.ok()?))).collect()
     }
 
-    /// Finds rules and settings of this host that block containers' packets, and checks whether a container reaches an
-    /// address of another host.
+    /// Finds rules and settings of this host that block containers' packets or the proxy's visitors, and checks whether
+    /// a container reaches an address of another host.
     async fn examine(&self, other: Option<SocketAddr>) -> Vec<Finding> {
         let host = Arc::clone(&self.host);
         let mut found = blocking(move || host.check_host_firewall()).await;
+        let namespace = self.host.namespace.clone();
+        let closed = blocking(move || input::examine(&namespace, &Inbound::visitors())).await.unwrap_or_default();
+        found.extend(
+            closed.into_iter().map(|closed| Finding {
+                says: format!("{}, so visitors do not reach its proxy", closed.says),
+                ..closed
+            }),
+        );
         if let Some(to) = other {
             found.extend(crate::probe::check_way_out(&self.host, to).await);
         }

@@ -6,6 +6,7 @@ use skep_model::doctor::Finding;
 
 use crate::bridge::Networks;
 use crate::config::AddressPool;
+use crate::firewall::input::{self, Inbound};
 use crate::firewall::preview;
 use crate::host::reachable;
 use crate::link::Namespace;
@@ -14,6 +15,11 @@ use crate::link::Namespace;
 /// around by itself are left out.
 pub fn firewall_obstacles(daemon_runs: bool) -> io::Result<Vec<Finding>> {
     preview(&Namespace::current()?, daemon_runs)
+}
+
+/// Rules of others that keep these connections from this host's own ports, each with the command that opens them.
+pub fn closed_ports(inbound: &Inbound) -> io::Result<Vec<Finding>> {
+    input::examine(&Namespace::current()?, inbound)
 }
 
 /// Whether another network can be made without hiding one that this host reaches. No pools mean Docker's.

@@ -3,14 +3,17 @@
 //! - [`forward`]: our rules in iptables' chain FORWARD, which ufw and Docker let drop what no rule accepts;
 //! - [`firewalld`]: asks firewalld to accept our bridges;
 //! - [`obstacles`]: finds and reports rules in any other table that drop our packets;
-//! - [`settings`]: does the same for causes outside nftables.
+//! - [`settings`]: does the same for causes outside nftables;
+//! - [`input`]: finds the rules that close the host's own ports, such as the proxy's.
 //!
 //! Decides what is needed where others filter. Our own rules for what may reach a container are in
 //! [`crate::bridge::rules`]. Rules that an administrator wrote are read and never changed.
 
 pub(crate) mod firewalld;
 mod forward;
+pub(crate) mod input;
 mod obstacles;
+mod ruleset;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -1,23 +1,17 @@
 //! Search for other programs' rules that drop containers' packets, with advice for the administrator.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::{fmt, io};
 
 use skep_model::doctor::Finding;
 
 use super::FIREWALLD_TABLE;
-use super::verdict::{Packet, dropped};
+use super::ruleset::Ruleset;
+use super::verdict::Packet;
 use crate::bridge::DEFAULT_BRIDGE;
 use crate::bridge::rules::Bridge;
 use crate::link::{LinkInfo, Namespace};
-use crate::nft::read::{ChainInfo, ElementInfo, RuleInfo};
 use crate::nft::{Family, HookPoint, NftError, NftSocket};
-
-/// Prefix of our own tables, which drop packets on purpose.
-const OWN: &str = "skep-";
-/// The user's chain for container traffic, which drops packets on purpose.
-const USER: &str = "DOCKER-USER";
 
 /// A path of containers' packets through this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,41 +100,27 @@ impl Obstacle {
 /// Finds the rules of all tables that drop packets on these paths.
 pub(super) fn find(socket: &mut NftSocket, paths: &[PacketPath]) -> Result<Vec<Obstacle>, NftError> {
     let mut found: Vec<Obstacle> = Vec::new();
-    for family in [Family::Ip, Family::Inet] {
-        let filters = |chain: &ChainInfo| {
-            let forwards =
-                |(point, _, kind): &(HookPoint, i32, String)| *point == HookPoint::Forward && kind == "filter";
-            !chain.table.starts_with(OWN) && chain.hook.as_ref().is_some_and(forwards)
-        };
-        for base in socket.chains(family)?.into_iter().filter(filters) {
-            let mut rules: Vec<RuleInfo> = socket.rules(family, &base.table, None)?;
-            rules.retain(|rule| rule.chain != USER);
-            let mut sets: BTreeMap<String, Vec<ElementInfo>> = BTreeMap::new();
-            let mut elements = |set: &str| {
-                let read = || socket.set_elements(family, &base.table, set).unwrap_or_default();
-                sets.entry(set.to_owned()).or_insert_with(read).clone()
+    for mut ruleset in Ruleset::at(socket, HookPoint::Forward)? {
+        for path in paths {
+            let Some(dropped_by) = path.packets().iter().find_map(|packet| ruleset.drops(socket, packet)) else {
+                continue;
             };
-            for path in paths {
-                let mut packets = path.packets().into_iter();
-                let drops = |packet| dropped(&packet, &base.name, base.drops, &rules, &mut elements);
-                let Some(dropped_by) = packets.find_map(drops) else { continue };
-                let obstacle = Obstacle {
-                    direction: path.direction,
-                    links: vec![path.link.0.clone()],
-                    family,
-                    table: base.table.clone(),
-                    chain: dropped_by.chain,
-                    handle: dropped_by.handle,
-                };
-                let same = |known: &&mut Obstacle| {
-                    known.direction == obstacle.direction
-                        && (known.family, &known.table) == (family, &obstacle.table)
-                        && (&known.chain, known.handle) == (&obstacle.chain, obstacle.handle)
-                };
-                match found.iter_mut().find(same) {
-                    Some(known) => known.links.extend(obstacle.links),
-                    None => found.push(obstacle),
-                }
+            let obstacle = Obstacle {
+                direction: path.direction,
+                links: vec![path.link.0.clone()],
+                family: ruleset.family,
+                table: ruleset.base.table.clone(),
+                chain: dropped_by.chain,
+                handle: dropped_by.handle,
+            };
+            let same = |known: &&mut Obstacle| {
+                known.direction == obstacle.direction
+                    && (known.family, &known.table) == (obstacle.family, &obstacle.table)
+                    && (&known.chain, known.handle) == (&obstacle.chain, obstacle.handle)
+            };
+            match found.iter_mut().find(same) {
+                Some(known) => known.links.extend(obstacle.links),
+                None => found.push(obstacle),
             }
         }
     }
@@ -195,6 +175,7 @@ impl PacketPath {
             output: self.uplink.clone(),
             source: self.container,
             destination: None,
+            port: None,
             translated,
             reply: translated,
         };
@@ -203,6 +184,7 @@ impl PacketPath {
             output: self.link.clone(),
             source: None,
             destination: self.container,
+            port: None,
             translated,
             reply: !translated,
         };

@@ -1,14 +1,16 @@
 //! Prediction of what a ruleset does with a packet, without sending one.
 //!
-//! Rules are run as the kernel runs them, on a packet of which only the interfaces and the container's address are
-//! known. A rule that asks for anything else, such as a port, may match or not. Only what is certain counts: a packet
-//! is not called dropped if some rule may have accepted it before, nor if the rule that drops it may not match, since
-//! such rules are made on purpose.
+//! Rules are run as the kernel runs them, on a packet of which only some parts are known. A rule that asks for anything
+//! else may match or not. Only what is certain counts: a packet is not called dropped if some rule may have accepted it
+//! before, nor if the rule that drops it may not match, since such rules are made on purpose.
 
 use std::net::Ipv4Addr;
 
+use skep_model::service::Protocol;
+
 use crate::nft::Reg;
 use crate::nft::Verdict;
+use crate::nft::condition::Condition;
 use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, SetRef};
 use crate::nft::read::{ElementInfo, ExprInfo, RuleInfo};
 
@@ -21,14 +23,21 @@ const TRANSLATED: u32 = 32;
 const IPV4: u8 = 2;
 const ETHERNET_IPV4: [u8; 2] = [8, 0];
 const TCP: u8 = 6;
+const UDP: u8 = 17;
+/// `XT_CONNTRACK_STATE_DNAT`. iptables' other states have the bits of nftables'.
+const STATE_TRANSLATED: u32 = 1 << 7;
+/// A port that clients use, and that no rule is likely to name.
+const CLIENT_PORT: u16 = 51_234;
 
-/// A packet of a TCP connection that this host forwards.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A packet that this host forwards or receives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Packet {
     pub(crate) input: (String, u32),
     pub(crate) output: (String, u32),
     pub(crate) source: Option<Ipv4Addr>,
     pub(crate) destination: Option<Ipv4Addr>,
+    /// The destination port. `None` is any of TCP.
+    pub(crate) port: Option<(Protocol, u16)>,
     /// The connection goes to a published port.
     pub(crate) translated: bool,
     /// The packet goes back to the client.
@@ -90,20 +99,21 @@ impl Evaluation<'_> {
         if depth > DEPTH {
             return Outcome::Through;
         }
+        let mut may_have_left = false;
         for rule in self.rules.iter().filter(|rule| rule.chain == name) {
             let (holds, verdict) = self.rule(rule);
             let Some(verdict) = verdict.filter(|_| holds != Matches::No) else { continue };
-            let goes = matches!(verdict, Verdict::Goto(_));
+            let leaves = matches!(verdict, Verdict::Goto(_) | Verdict::Return);
             let outcome = match verdict {
                 Verdict::Accept => Outcome::Accepted,
                 Verdict::Drop => Outcome::Dropped(DroppedBy { chain: name.to_owned(), handle: Some(rule.handle) }),
-                Verdict::Return if holds == Matches::Yes => return Outcome::Through,
                 Verdict::Return => Outcome::Through,
                 Verdict::Jump(to) | Verdict::Goto(to) => self.chain(&to, depth + 1),
             };
             match (holds, outcome) {
-                (Matches::Yes, Outcome::Through) if goes => return Outcome::Through,
-                (_, Outcome::Through) => {}
+                (Matches::Yes, Outcome::Through) if leaves => return Outcome::Through,
+                (_, Outcome::Through) => may_have_left |= leaves,
+                (Matches::Yes, Outcome::Dropped(_)) if may_have_left => return Outcome::Through,
                 (Matches::Yes, decided) => return decided,
                 (_, Outcome::Accepted) => self.maybe_accepted = true,
                 (_, Outcome::Dropped(_)) => {}
@@ -137,6 +147,7 @@ impl Evaluation<'_> {
                 }
                 ExprInfo::Known(known) => self.step(known, &mut registers),
                 ExprInfo::NotIn(_) => None,
+                ExprInfo::Condition(condition) => self.holds(condition, &registers),
                 ExprInfo::Other(name) => match name.as_str() {
                     "target REJECT" | "target DROP" | "reject" => return (holds, Some(Verdict::Drop)),
                     // Another program decides.
@@ -187,6 +198,32 @@ impl Evaluation<'_> {
         Some(true)
     }
 
+    fn holds(&self, condition: &Condition, registers: &Registers) -> Option<bool> {
+        match condition {
+            Condition::Range { from, range } => Some(range.contains(&registers.read(*from, range.start().len())?)),
+            Condition::SourcePort(ranges) => {
+                self.packet.port.map(|_| ranges.iter().any(|range| range.contains(&CLIENT_PORT)))
+            }
+            Condition::DestinationPort(ranges) => {
+                self.packet.port.map(|(_, port)| ranges.iter().any(|range| range.contains(&port)))
+            }
+            Condition::State(states) => {
+                let translation = if self.packet.translated { STATE_TRANSLATED } else { 0 };
+                Some(u32::from(*states) & (self.state() | translation) != 0)
+            }
+            Condition::Not(condition) => self.holds(condition, registers).map(|holds| !holds),
+            Condition::Unknown => None,
+        }
+    }
+
+    fn state(&self) -> u32 {
+        if self.packet.reply { ESTABLISHED } else { NEW }
+    }
+
+    fn protocol(&self) -> u8 {
+        if matches!(self.packet.port, Some((Protocol::Udp, _))) { UDP } else { TCP }
+    }
+
     fn meta(&self, key: MetaKey) -> Option<Vec<u8>> {
         let name = |name: &str| {
             let mut bytes = name.as_bytes().to_vec();
@@ -200,7 +237,7 @@ impl Evaluation<'_> {
             MetaKey::OutputName => name(&self.packet.output.0),
             MetaKey::Protocol => ETHERNET_IPV4.to_vec(),
             MetaKey::NfProto => vec![IPV4],
-            MetaKey::L4Proto => vec![TCP],
+            MetaKey::L4Proto => vec![self.protocol()],
             MetaKey::Mark => return None,
         })
     }
@@ -208,7 +245,7 @@ impl Evaluation<'_> {
     fn tracked(&self, key: CtKey) -> Option<Vec<u8>> {
         let number = |number: u32| Some(number.to_ne_bytes().to_vec());
         match key {
-            CtKey::State => number(if self.packet.reply { ESTABLISHED } else { NEW }),
+            CtKey::State => number(self.state()),
             CtKey::Status => number(if self.packet.translated { TRANSLATED } else { 0 }),
             CtKey::Direction => Some(vec![u8::from(self.packet.reply)]),
             CtKey::Mark | CtKey::ProtoDst | CtKey::Zone => None,
@@ -216,13 +253,16 @@ impl Evaluation<'_> {
     }
 
     fn bytes(&self, base: PayloadBase, offset: u32, length: u32) -> Option<Vec<u8>> {
-        let address = match (base, offset) {
-            (PayloadBase::Network, 12) => self.packet.source,
-            (PayloadBase::Network, 16) => self.packet.destination,
-            _ => None,
+        let field = match (base, offset) {
+            (PayloadBase::Network, 9) => vec![self.protocol()],
+            (PayloadBase::Network, 12) => self.packet.source?.octets().to_vec(),
+            (PayloadBase::Network, 16) => self.packet.destination?.octets().to_vec(),
+            (PayloadBase::Transport, 0) => [CLIENT_PORT, self.packet.port?.1].map(u16::to_be_bytes).concat(),
+            (PayloadBase::Transport, 2) => self.packet.port?.1.to_be_bytes().to_vec(),
+            _ => return None,
         };
         // A rule for a subnet of whole bytes compares only those bytes.
-        address.and_then(|address| address.octets().get(..usize::try_from(length).ok()?).map(<[u8]>::to_vec))
+        field.get(..usize::try_from(length).ok()?).map(<[u8]>::to_vec)
     }
 
     /// Finds the element that matches the register. The outer `None` means that this is unknown.

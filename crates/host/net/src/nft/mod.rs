@@ -11,6 +11,7 @@
 //! [`encode`] for the order of a transaction.
 
 pub mod address;
+pub mod condition;
 pub mod edit;
 pub mod encode;
 pub mod expr;

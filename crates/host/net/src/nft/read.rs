@@ -1,7 +1,8 @@
 //! Reading of all present nf_tables rules, other programs' too: chains, rules and sets as values.
 //!
-//! Only the expressions that [`Expr`] has are decoded. Of all others, only the name is kept.
+//! Only what [`Expr`] and [`Condition`] have is decoded. Of all others, only the name is kept.
 
+use super::condition::Condition;
 use super::encode::message;
 use super::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, RejectWith, SetRef, Verdict};
 use super::socket::{NftError, NftSocket, inside};
@@ -32,7 +33,8 @@ pub enum ExprInfo {
     Known(Expr),
     /// An inverted `lookup`.
     NotIn(Expr),
-    /// The kernel's name of the expression. For an extension of iptables, the extension's name (`match conntrack`,
+    Condition(Condition),
+    /// The kernel's name of the expression. For an extension of iptables, the extension's name (`match limit`,
     /// `target REJECT`).
     Other(String),
 }
@@ -112,7 +114,7 @@ fn chain(body: &[u8]) -> ChainInfo {
 fn rule(body: &[u8]) -> RuleInfo {
     let handle = first(body, 3).and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
     let expressions = inside(body, 4).flat_map(|(_, list)| wire::attributes(list));
-    let expressions = expressions.map(|(_, one)| expression(&text_of(one, 1), first(one, 2).unwrap_or_default()));
+    let expressions = expressions.flat_map(|(_, one)| expression(&text_of(one, 1), first(one, 2).unwrap_or_default()));
     RuleInfo { chain: text_of(body, 2), handle: handle.unwrap_or_default(), expressions: expressions.collect() }
 }
 
@@ -149,15 +151,31 @@ fn register(data: &[u8], kind: u16) -> Option<Reg> {
     }
 }
 
-fn expression(name: &str, data: &[u8]) -> ExprInfo {
+/// One of iptables' matches can have several conditions.
+fn expression(name: &str, data: &[u8]) -> Vec<ExprInfo> {
+    if let Some(conditions) = conditions(name, data) {
+        return conditions.into_iter().map(ExprInfo::Condition).collect();
+    }
     let extension = || match name {
         "match" | "target" => format!("{name} {}", text_of(data, 1)),
         _ => name.to_owned(),
     };
-    match known(name, data) {
+    vec![match known(name, data) {
         Some(expression) if name == "lookup" && number(data, 5) == Some(1) => ExprInfo::NotIn(expression),
         Some(expression) => ExprInfo::Known(expression),
         None => ExprInfo::Other(extension()),
+    }]
+}
+
+fn conditions(name: &str, data: &[u8]) -> Option<Vec<Condition>> {
+    let value = |kind: u16| Some(first(first(data, kind)?, 1)?.to_vec());
+    match name {
+        "match" => Condition::of_match(&text_of(data, 1), number(data, 2)?, first(data, 3)?),
+        "range" => {
+            let range = Condition::Range { from: register(data, 1)?, range: value(3)?..=value(4)? };
+            Some(vec![range.inverted_if(number(data, 2)? != 0)])
+        }
+        _ => None,
     }
 }
 
