@@ -10,7 +10,7 @@ use crate::Stream;
 pub(crate) fn connect(address: &str, options: &[String]) -> io::Result<Box<dyn Stream>> {
     let mut ssh = Command::new("ssh");
     ssh.args(options.iter().flat_map(|option| ["-o", option]));
-    ssh.args(["-T", "-o", "ConnectTimeout=30", "--"]).args(arguments(address));
+    ssh.args(["-T", "-o", "ConnectTimeout=30"]).args(arguments(address));
     start(ssh).map_err(|error| io::Error::new(error.kind(), format!("cannot run ssh: {error}")))
 }
 
@@ -32,8 +32,47 @@ fn start(mut ssh: Command) -> io::Result<Box<dyn Stream>> {
 }
 
 /// The destination, and the command for the remote shell. A host need not have the docker CLI.
-fn arguments(address: &str) -> [String; 2] {
+fn arguments(address: &str) -> Vec<String> {
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let socket = if path.is_empty() { String::new() } else { format!(" -H 'unix:///{}'", path.replace('\'', r"'\''")) };
-    [format!("ssh://{host}"), format!("skep dial-stdio{socket} || docker{socket} system dial-stdio")]
+    let mut arguments = ssh_destination(host);
+    arguments.push(format!("skep dial-stdio{socket} || docker{socket} system dial-stdio"));
+    arguments
+}
+
+/// Returns the last arguments of `ssh` before its command, for `[user@]host[:port]`. An IPv6 address needs brackets
+/// only before a port. OpenSSH 9.2 takes no such address in a URL.
+pub fn ssh_destination(address: &str) -> Vec<String> {
+    let (user, place) = address.rsplit_once('@').map_or((None, address), |(user, place)| (Some(user), place));
+    // Only in a URL does ssh decode a name such as `ada%40example.com`.
+    if user.is_some_and(|user| user.contains('%')) {
+        return vec!["--".to_owned(), format!("ssh://{address}")];
+    }
+    let (host, port) = match place.rsplit_once(':') {
+        Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
+        _ => (place, None),
+    };
+    let options = [("-l", user), ("-p", port)].into_iter().filter_map(|(flag, value)| Some([flag, value?]));
+    options.flatten().chain(["--", host.trim_matches(['[', ']'])]).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_port_and_ipv6_address_are_passed_apart() {
+        for (address, arguments) in [
+            ("server", "-- server"),
+            ("root@server:2222", "-l root -p 2222 -- server"),
+            ("root@2001:db8::1", "-l root -- 2001:db8::1"),
+            ("root@[2001:db8::1]", "-l root -- 2001:db8::1"),
+            ("[2001:db8::1]:2222", "-p 2222 -- 2001:db8::1"),
+            ("ada@corp@server", "-l ada@corp -- server"),
+            ("ada%40corp@server", "-- ssh://ada%40corp@server"),
+            ("-oProxyCommand=x", "-- -oProxyCommand=x"),
+        ] {
+            assert_eq!(ssh_destination(address).join(" "), arguments);
+        }
+    }
 }

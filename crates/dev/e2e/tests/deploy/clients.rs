@@ -50,7 +50,7 @@ RUN false
 #[test]
 fn the_stock_cli_an_operator_and_ssh_share_the_stacks() {
     let Some(mut shell) = swarm(1, 1) else { return };
-    shell.write("ssh", "#!/bin/sh\nshift $(($# - 2)); exec skep lab exec --name $LAB ${1#ssh://} -- sh -c \"$2\"");
+    shell.write("ssh", "#!/bin/sh\nshift $(($# - 2)); exec skep lab exec --name $LAB $1 -- sh -c \"$2\"");
     shell.sh("chmod +x ssh; ln -s $SKEP skep").ok();
     shell.export("PATH", &shell.sh("echo $PWD:$PATH").ok());
     shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());

@@ -7,7 +7,7 @@ use crate::operations::setup::{CREATE, swarm};
 
 /// Puts `skep` on the path, and an `ssh` that runs its command on the lab's host of that name.
 fn install(shell: &mut Shell) {
-    shell.write("ssh", "#!/bin/sh\nshift $(($# - 2)); exec skep lab exec --name $LAB ${1#ssh://} -- sh -c \"$2\"");
+    shell.write("ssh", "#!/bin/sh\nshift $(($# - 2)); exec skep lab exec --name $LAB $1 -- sh -c \"$2\"");
     shell.sh("chmod +x ssh; ln -s $SKEP skep").ok();
     shell.export("PATH", &shell.sh("echo $PWD:$PATH").ok());
     shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());
