@@ -73,7 +73,8 @@ impl Manager {
         let mut command = std::process::Command::new(self.name());
         match self {
             Self::Dpkg => command.arg("--install").env("DEBIAN_FRONTEND", "noninteractive"),
-            Self::Rpm => command.args(["--upgrade", "--force"]),
+            // rpm 6 demands a signature in the package. A release has its signature in a file beside it.
+            Self::Rpm => command.args(["--upgrade", "--force", "--nosignature"]),
         };
         command.arg(package);
         command

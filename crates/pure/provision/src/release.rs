@@ -55,7 +55,8 @@ impl Format {
             Self::Deb => "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1\n\
                 apt-get -qy -o DPkg::Lock::Timeout=600 install --no-remove --no-upgrade ./skep.deb || dpkg -i skep.deb"
                 .to_owned(),
-            Self::Rpm => "rpm -U skep.rpm".to_owned(),
+            // rpm 6 demands a signature in the package. The client has checked its digest instead.
+            Self::Rpm => "rpm -U --nosignature skep.rpm".to_owned(),
             Self::Tar => {
                 "tar -C /usr/local --strip-components 1 --keep-directory-symlink --no-overwrite-dir -xzf skep.tar.gz"
                     .to_owned()
