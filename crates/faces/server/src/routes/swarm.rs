@@ -83,7 +83,11 @@ fn init_spec(state: &ServerState, force_new_cluster: bool, mut spec: SwarmSpec) 
         spec.labels.clone_from(&current.spec.labels);
     }
     spec.encryption_config.auto_lock_managers |= current.spec.auto_lock_managers;
-    Ok(spec.into_model(&current.spec)?)
+    let mut spec = spec.into_model(&current.spec)?;
+    if spec.external_cas.is_empty() {
+        spec.external_cas.clone_from(&current.spec.external_cas);
+    }
+    Ok(spec)
 }
 
 async fn join(State(state): State<ServerState>, GoJson(body): GoJson<JoinRequest>) -> Result<StatusCode> {
