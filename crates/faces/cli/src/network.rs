@@ -67,7 +67,7 @@ fn show(diagnosis: &Diagnosis) -> std::io::Result<()> {
         }
     }
     if diagnosis.healthy {
-        println!("\nNo problems found.");
+        println!("\nNo problems found{}.", if diagnosis.findings.is_empty() { "" } else { " between the hosts" });
     }
     Ok(())
 }

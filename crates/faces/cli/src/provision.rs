@@ -8,6 +8,7 @@ mod downloads;
 mod extras;
 mod fleet;
 mod host;
+mod readiness;
 mod setup;
 mod ssh;
 mod takeover;

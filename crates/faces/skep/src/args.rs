@@ -126,6 +126,9 @@ pub(crate) struct WhoamiFlags {
     /// Text of the line `Name:`
     #[arg(long, env = "WHOAMI_NAME")]
     pub(crate) name: Option<String>,
+    /// Look up this name and end, for `skep setup`
+    #[arg(long, value_name = "NAME", hide = true)]
+    pub(crate) look_up: Option<String>,
 }
 
 /// dockerd's flags and skep's own.

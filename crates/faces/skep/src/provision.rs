@@ -5,6 +5,7 @@ mod copies;
 mod engines;
 mod objects;
 mod ports;
+mod readiness;
 mod rehearsal;
 mod survey;
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
-use skep_provision::protocol::{GREETING, MAX_SILENCE, Reply, Request};
+use skep_provision::protocol::{GREETING, MAX_SILENCE, Reply, Request, UNKNOWN_REQUEST};
 use skep_provision::raft_files::Vault;
 
 use self::engines::{Engine, shell};
@@ -30,6 +31,7 @@ const REMOVE_OLD_PACKAGES: &str = "find /var/lib -maxdepth 1 -type d -name '.ske
 #[derive(Default)]
 struct Session {
     listener: ports::Listener,
+    held_ports: readiness::HeldPorts,
     mirrors: copies::Mirrors,
     vault: Vault,
 }
@@ -49,9 +51,7 @@ pub(crate) fn run(rehearse: bool) -> anyhow::Result<ExitCode> {
     writeln!(std::io::stdout(), "\n{GREETING}")?;
     for line in requests() {
         // The parser's error could quote a key.
-        let request = serde_json::from_str(&line)
-            .ok()
-            .context("its skep does not know this request: use a client of the same version");
+        let request = serde_json::from_str(&line).ok().context(UNKNOWN_REQUEST);
         let reply: Reply = request.and_then(|request| session.answer(request)).map_err(|error| format!("{error:#}"));
         writeln!(std::io::stdout(), "{}", json!(reply))?;
     }
@@ -85,6 +85,9 @@ impl Session {
             }
             Request::Knock { from, to, ports } => reply(ports::knock(from, &to, &ports)),
             Request::Heard => Ok(json!(std::mem::take(&mut self.listener).heard())),
+            Request::HoldPorts(ports) => reply(self.held_ports.hold(&ports)),
+            Request::ClosingRules { from, ports } => reply(readiness::closing_rules(from, &ports)),
+            Request::LookUp(name) => reply(readiness::look_up(&name)),
             Request::StopDocker => reply(engines::stop_docker()),
             Request::StartDocker => reply(engines::start_docker()),
             Request::StartSkep => reply(engines::start_skep()),

@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,6 +30,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(flags: &WhoamiFlags) -> anyhow::Result<ExitCode> {
+    if let Some(name) = &flags.look_up {
+        let found = (name.as_str(), 0).to_socket_addrs();
+        return found.map(|_| ExitCode::SUCCESS).with_context(|| format!("cannot look up {name}"));
+    }
     // pid 1 ignores signals it has no handler for: wait for them on the main thread instead.
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGTERM);

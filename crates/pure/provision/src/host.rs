@@ -1,15 +1,23 @@
 //! The facts about a host, and what keeps skep from running there.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use skep_model::encryption::is_public;
 
 use crate::json::{items, text};
 use crate::release::Format;
 
 /// The script whose output [`Facts::parse`] reads.
 pub const PROBE: &str = include_str!("probe.sh");
+/// The name under which `skep doctor` reports rules that close the proxy's ports.
+pub const WEB_PORTS_CHECK: &str = "firewall for sites";
+/// The beginnings of the names of interfaces that lead only to the host's own containers and virtual machines.
+const INNER_LINKS: [&str; 11] =
+    ["docker", "br-", "virbr", "cni", "skep", "pod-", "podman", "lxcbr", "lxdbr", "incusbr", "flannel"];
+/// The same for VPNs.
+const VPN_LINKS: [&str; 5] = ["tailscale", "wg", "zt", "tun", "nebula"];
 /// Room for a package and the program in it.
 const STAGING_BYTES: u64 = 512 << 20;
 
@@ -55,6 +63,13 @@ pub struct Facts {
     pub free_bytes: u64,
     /// The one that SSH has reached comes first.
     pub addresses: Vec<Ipv4Addr>,
+    /// Those among them that a later host is not likely to reach.
+    pub doubtful: Vec<Ipv4Addr>,
+    /// The two ends of the SSH connection, as the host sees them.
+    pub reached: Option<IpAddr>,
+    pub ssh_client: Option<IpAddr>,
+    /// The machine's vendor and model (DMI), which name its provider.
+    pub firmware: String,
     pub member: Option<Member>,
 }
 
@@ -101,9 +116,13 @@ impl Facts {
         let all = |key: &'static str| pairs.iter().filter(move |pair| pair.0 == key).map(|pair| pair.1);
         let value = |key| all(key).next().unwrap_or_default();
         let has = |key, value| pairs.contains(&(key, value));
-        let mut addresses =
-            Vec::from_iter(all("address").filter_map(|network| network.split('/').next()?.parse::<Ipv4Addr>().ok()));
-        addresses.sort_by_key(|address| address.to_string() != value("reached"));
+        let reached = value("reached").parse().ok();
+        let mut links = Vec::from_iter(all("address").filter_map(|line| {
+            let (network, link) = line.split_once(' ')?;
+            Some((network.split('/').next()?.parse::<Ipv4Addr>().ok()?, link))
+        }));
+        links.retain(|(_, link)| !is_among(link, &INNER_LINKS));
+        links.sort_by_key(|(address, _)| Some(IpAddr::V4(*address)) != reached);
         Self {
             destination: destination.to_owned(),
             hostname: value("hostname").to_owned(),
@@ -136,7 +155,11 @@ impl Facts {
                 _ => None,
             },
             free_bytes: value("free").parse::<u64>().map_or(u64::MAX, |kib| kib.saturating_mul(1024)),
-            addresses,
+            addresses: links.iter().map(|(address, _)| *address).collect(),
+            doubtful: doubtful(&links, reached),
+            reached,
+            ssh_client: value("client").parse().ok(),
+            firmware: value("firmware").to_owned(),
             member: None,
         }
     }
@@ -166,7 +189,9 @@ impl Facts {
         }
         for finding in items(findings).iter().filter(|finding| finding["State"] != "ok") {
             let check = text(&finding["Check"]);
-            if check == "other engines" || (check == "ports of a swarm" && self.has_dockerd) {
+            // The setup opens ufw and firewalld itself, and Docker's published ports pass all such rules.
+            let is_opened = check == WEB_PORTS_CHECK && (self.firewall.is_some() || self.has_dockerd);
+            if is_opened || check == "other engines" || (check == "ports of a swarm" && self.has_dockerd) {
                 continue;
             }
             let is_fatal =
@@ -179,6 +204,22 @@ impl Facts {
             }
         }
     }
+}
+
+fn is_among(link: &str, beginnings: &[&str]) -> bool {
+    beginnings.iter().any(|beginning| link.starts_with(beginning))
+}
+
+/// `links` has each address with its interface.
+fn doubtful(links: &[(Ipv4Addr, &str)], reached: Option<IpAddr>) -> Vec<Ipv4Addr> {
+    let is_doubtful = |(address, link): &&(Ipv4Addr, &str)| {
+        // Such as the anchor address of DigitalOcean, which only the provider's router reaches.
+        let is_alias = !is_public(*address) && links.iter().any(|other| other.1 == *link && is_public(other.0));
+        // An owner who comes by the VPN will add the next host to it, too.
+        let is_unused_vpn = is_among(link, &VPN_LINKS) && reached != Some(IpAddr::V4(*address));
+        is_alias || is_unused_vpn || *link == "lo"
+    };
+    links.iter().filter(is_doubtful).map(|(address, _)| *address).collect()
 }
 
 /// Makes one word of a text, for a shell.

@@ -5,10 +5,12 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
+use skep_model::doctor::Finding;
 use skep_model::encryption::is_public;
 use skep_model::volume::replication;
 
 use crate::host::{Facts, Firewall};
+use crate::provider;
 
 pub const DATA_PATH_PORT: u16 = 4789;
 /// A leader waits 100 ms for the answer to a heartbeat, and the follower needs some of that.
@@ -43,49 +45,89 @@ pub fn ports(data_path: u16) -> [Port; 5] {
     [Port::Tcp(2377), Port::Tcp(7946), Port::Udp(7946), Port::Udp(data_path), Port::Udp(data_path.saturating_add(1))]
 }
 
-/// Returns the choices to try, best first. Each has an address for every host, and members keep theirs.
-pub fn choices(hosts: &[&Facts], subnet: Option<Ipv4Net>) -> Vec<Vec<Ipv4Addr>> {
-    let choose = |pick: &dyn Fn(&Facts) -> Option<Ipv4Addr>| -> Option<Vec<Ipv4Addr>> {
-        hosts.iter().map(|host| host.member.as_ref().and_then(|member| member.address).or_else(|| pick(host))).collect()
-    };
-    let mut choices = Vec::new();
-    if let Some(subnet) = subnet {
-        choices.extend(choose(&|host| host.addresses.iter().copied().find(|address| subnet.contains(address))));
-    } else {
-        // A private network is cheaper and faster. Its addresses are those that share the longest prefix.
-        for anchor in hosts.iter().take(1).flat_map(|first| &first.addresses).filter(|address| !is_public(**address)) {
-            let distance = |address: &Ipv4Addr| address.to_bits() ^ anchor.to_bits();
-            choices.extend(choose(&|host| {
-                host.addresses.iter().copied().filter(|address| !is_public(*address)).min_by_key(distance)
-            }));
-        }
-        choices.extend(choose(&|host| {
-            // Behind a provider's NAT the host does not know its public address.
-            let named = host.destination.rsplit('@').next().and_then(|name| name.parse().ok());
-            host.addresses.iter().copied().chain(named).min_by_key(|address| !is_public(*address))
-        }));
+/// Returns the choices to try, best first. Each has an address for every host.
+///
+/// Members keep theirs. Only the manager of a swarm with no other node (`is_alone`) gets another: as the last resort,
+/// or to be in `subnet`.
+pub fn choices(hosts: &[&Facts], subnet: Option<Ipv4Net>, is_alone: bool) -> Vec<Vec<Ipv4Addr>> {
+    let mut choices = choices_keeping(hosts, subnet, |host| host.member.as_ref()?.address);
+    if is_alone {
+        choices.extend(choices_keeping(hosts, subnet, |_| None));
+        choices.sort_by_key(|choice| subnet.is_some_and(|subnet| !choice.iter().all(|own| subnet.contains(own))));
     }
-    choices.dedup();
-    choices.retain(|choice| BTreeSet::from_iter(choice).len() == hosts.len());
+    let mut seen = BTreeSet::new();
+    choices.retain(|choice| BTreeSet::from_iter(choice).len() == hosts.len() && seen.insert(choice.clone()));
     choices
+}
+
+fn choices_keeping(
+    hosts: &[&Facts],
+    subnet: Option<Ipv4Net>,
+    kept: fn(&Facts) -> Option<Ipv4Addr>,
+) -> Vec<Vec<Ipv4Addr>> {
+    let choose = |pick: &dyn Fn(&Facts) -> Option<Ipv4Addr>| -> Option<Vec<Ipv4Addr>> {
+        hosts.iter().map(|host| kept(host).or_else(|| pick(host))).collect()
+    };
+    if let Some(subnet) = subnet {
+        return Vec::from_iter(choose(&|host| host.addresses.iter().copied().find(|address| subnet.contains(address))));
+    }
+    let Some(first) = hosts.first() else { return Vec::new() };
+    // A private network is cheaper and faster. Its addresses are those that share the longest prefix.
+    let mut networks = Vec::from_iter(first.addresses.iter().filter(|address| !is_public(**address)));
+    // A single host has nobody to try its choice with.
+    networks.retain(|address| hosts.len() > 1 || !first.doubtful.contains(address));
+    let mut choices = Vec::from_iter(networks.into_iter().filter_map(|network| {
+        let distance = |address: &Ipv4Addr| address.to_bits() ^ network.to_bits();
+        choose(&|host| host.addresses.iter().copied().filter(|address| !is_public(*address)).min_by_key(distance))
+    }));
+    choices.extend(choose(&|host| {
+        // Behind a provider's NAT the host does not know its public address.
+        let named = host.destination.rsplit('@').next().and_then(|name| name.split(':').next()?.parse().ok());
+        let addresses = host.addresses.iter().copied().chain(named);
+        addresses.min_by_key(|address| (!is_public(*address), host.doubtful.contains(address)))
+    }));
+    choices.sort_by_key(|choice| choice.iter().any(|address| is_public(*address) != is_public(choice[0])));
+    choices
+}
+
+/// Ports of a host at which the packets of another have not arrived.
+pub struct Missed {
+    /// The position of the host.
+    pub host: usize,
+    pub sender: Ipv4Addr,
+    pub ports: Vec<Port>,
+}
+
+pub fn missed(addresses: &[Ipv4Addr], heard: &[Heard], ports: &[Port]) -> Vec<Missed> {
+    let mut all = Vec::new();
+    for (host, (own, heard)) in addresses.iter().zip(heard).enumerate() {
+        for sender in addresses.iter().copied().filter(|sender| sender != own) {
+            let ports = Vec::from_iter(ports.iter().copied().filter(|port| !heard.ports.contains(&(sender, *port))));
+            if !ports.is_empty() {
+                all.push(Missed { host, sender, ports });
+            }
+        }
+    }
+    all
+}
+
+impl Missed {
+    /// `rules` are those of the host's own firewall that close the ports.
+    pub fn describe(&self, hosts: &[&Facts], addresses: &[Ipv4Addr], rules: &[Finding]) -> String {
+        let ports = self.ports.iter().map(|port| port.parts()).map(|(number, protocol)| format!("{number}/{protocol}"));
+        let (host, own, sender) = (hosts[self.host], addresses[self.host], self.sender);
+        let start =
+            format!("{}: closed from {sender} to {own}: {}.", host.destination, Vec::from_iter(ports).join(", "));
+        if rules.is_empty() {
+            return format!("{start} Open that in {}, or in the host's firewall", provider::firewall(&host.firmware));
+        }
+        rules.iter().fold(start, |text, rule| format!("{text}\n    {}. {}", rule.says, rule.advice))
+    }
 }
 
 /// Returns a sentence for each pair of hosts between which a port is closed.
 pub fn closed(hosts: &[&Facts], addresses: &[Ipv4Addr], heard: &[Heard], ports: &[Port]) -> Vec<String> {
-    let mut sentences = Vec::new();
-    for ((host, own), heard) in hosts.iter().zip(addresses).zip(heard) {
-        for sender in addresses.iter().filter(|sender| *sender != own) {
-            let missed = ports.iter().filter(|port| !heard.ports.contains(&(*sender, **port))).map(|port| port.parts());
-            let missed = Vec::from_iter(missed.map(|(number, protocol)| format!("{number}/{protocol}"))).join(", ");
-            if !missed.is_empty() {
-                sentences.push(format!(
-                    "{}: closed from {sender} to {own}: {missed}. Open that in your provider's firewall or the host's",
-                    host.destination
-                ));
-            }
-        }
-    }
-    sentences
+    missed(addresses, heard, ports).iter().map(|missed| missed.describe(hosts, addresses, &[])).collect()
 }
 
 /// Returns a sentence if two of the managers, which are positions, are too far apart to keep a leader.
@@ -164,7 +206,47 @@ mod tests {
             addresses: addresses.split(' ').flat_map(str::parse).collect(),
             ..Facts::default()
         }));
-        format!("{:?}", choices(&Vec::from_iter(&facts), None))
+        format!("{:?}", choices(&Vec::from_iter(&facts), None, false))
+    }
+
+    /// A host with these addresses, as `ADDRESS INTERFACE, …`. SSH has come to the first.
+    fn probed(links: &str) -> Facts {
+        let lines = String::from_iter(links.split(", ").map(|link| format!("skep-fact address {link}\n")));
+        Facts::parse("a", &format!("{lines}skep-fact reached {}", links.split(' ').next().unwrap()))
+    }
+
+    #[test]
+    fn a_first_server_gets_an_address_that_the_next_will_reach() {
+        for (provider, links, wanted) in [
+            ("DigitalOcean", "203.0.113.1 eth0, 10.19.0.5 eth0, 10.114.0.2 eth1", "10.114.0.2"),
+            ("by a reserved address", "10.19.0.5 eth0, 203.0.113.1 eth0, 10.114.0.2 eth1", "10.114.0.2"),
+            ("without a VPC", "203.0.113.1 eth0, 10.19.0.5 eth0", "203.0.113.1"),
+            ("Hetzner", "203.0.113.1 eth0, 10.0.0.2 enp7s0", "10.0.0.2"),
+            ("AWS, GCP and Oracle", "172.31.5.9 ens5, 172.17.0.1 docker0", "172.31.5.9"),
+            ("OVH", "203.0.113.1 ens3, 172.17.0.1 docker0, 10.88.0.1 podman0, 10.1.1.1 lo", "203.0.113.1"),
+            ("Tailscale beside", "203.0.113.1 eth0, 100.64.0.1 tailscale0", "203.0.113.1"),
+            ("SSH by Tailscale", "100.64.0.1 tailscale0, 203.0.113.1 eth0", "100.64.0.1"),
+        ] {
+            assert_eq!(choices(&[&probed(links)], None, false)[0][0].to_string(), wanted, "{provider}");
+        }
+    }
+
+    #[test]
+    fn only_a_manager_that_is_alone_gets_another_address_and_only_as_the_last_resort() {
+        let mut first = probed("203.0.113.1 eth0, 10.19.0.5 eth0, 10.114.0.2 eth1");
+        let second = probed("203.0.113.2 eth0, 10.19.0.6 eth0, 10.114.0.3 eth1");
+        let (swarm_id, node_id, address) = (String::new(), String::new(), Some([10, 19, 0, 5].into()));
+        first.member = Some(crate::host::Member { swarm_id, node_id, is_manager: true, address });
+        let of_first = |hosts: &[&Facts], subnet: &str, is_alone| {
+            let choices = choices(hosts, subnet.parse().ok(), is_alone);
+            let mut own = Vec::from_iter(choices.iter().map(|choice| choice[0].to_string()));
+            own.dedup();
+            own
+        };
+        assert_eq!(of_first(&[&first, &second], "", false), ["10.19.0.5"]);
+        assert_eq!(of_first(&[&first, &second], "", true), ["10.19.0.5", "10.114.0.2", "203.0.113.1"]);
+        assert_eq!(of_first(&[&first], "", true)[0], "10.19.0.5");
+        assert_eq!(of_first(&[&first], "10.114.0.0/20", true)[0], "10.114.0.2");
     }
 
     #[test]

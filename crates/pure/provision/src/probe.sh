@@ -32,5 +32,8 @@ grep -qsx ENABLED=yes /etc/ufw/ufw.conf && has ufw && fact firewall ufw
 systemctl -q is-active firewalld 2>/dev/null && fact firewall firewalld
 ss -Hltn 'sport = 80 or sport = 443' | grep -q . && fact serves web
 fact free "$(df -Pk /var/lib | awk 'NR == 2 { print $4 }')"
+fact client "$(echo "$SSH_CONNECTION" | cut -d' ' -f1)"
 fact reached "$(echo "$SSH_CONNECTION" | cut -d' ' -f3)"
-ip -4 -o address show scope global | awk '$2 !~ /^(docker|br-|virbr|cni|skep)/ { print "skep-fact address", $4 }'
+dmi=/sys/class/dmi/id
+fact firmware "$(cat $dmi/sys_vendor $dmi/product_name $dmi/bios_version $dmi/chassis_asset_tag 2>/dev/null | tr '\n' ' ')"
+ip -4 -o address show scope global | awk '{ print "skep-fact address", $4, $2 }'

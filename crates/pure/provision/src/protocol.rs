@@ -19,6 +19,9 @@ pub const HEARTBEAT: Duration = Duration::from_secs(2);
 /// complete the work meanwhile.
 pub const MAX_SILENCE: Duration = Duration::from_secs(45);
 
+/// The error for a request that came with a later version.
+pub const UNKNOWN_REQUEST: &str = "its skep does not know this request: use a client of the same version";
+
 pub type Reply = Result<Value, String>;
 
 /// Every request can be repeated. The comments name the replies.
@@ -46,6 +49,15 @@ pub enum Request {
     },
     /// The packets since `Listen`.
     Heard,
+    /// Listens on these TCP ports, and on no others. The `Holder` of each that is taken.
+    HoldPorts(Vec<u16>),
+    /// A `Finding` for each of the host's firewalls that closes these ports to an address, or else to the internet.
+    ClosingRules {
+        from: Option<Ipv4Addr>,
+        ports: Vec<Port>,
+    },
+    /// Looks a name up in the daemon and in a container. A `Lookup`, or null if the daemon is too old.
+    LookUp(String),
     /// Stops dockerd, also for the next boot, and removes what it leaves in the kernel.
     StopDocker,
     StartDocker,

@@ -97,6 +97,16 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
     Ok(hosts.iter().enumerate().map(entry).collect())
 }
 
+/// Whether these nodes are one manager and nothing else. No other host knows its address then, so that can change.
+pub fn is_alone(nodes: &[Value]) -> bool {
+    matches!(nodes, [only] if only["Spec"]["Role"] == "manager")
+}
+
+/// Returns the present address of a member that is to get another.
+pub fn former_address(host: &Facts, address: Ipv4Addr) -> Option<Ipv4Addr> {
+    host.member.as_ref()?.address.filter(|present| *present != address)
+}
+
 /// Returns a host's line of the plan.
 pub fn describe(host: &Facts, address: Ipv4Addr, entry: Entry) -> String {
     let steps = [
@@ -106,6 +116,8 @@ pub fn describe(host: &Facts, address: Ipv4Addr, entry: Entry) -> String {
         (host.program.is_some() && !host.is_skep_enabled).then(|| "start skep".to_owned()),
         (!host.may_use_socket).then(|| format!("add {} to the group docker", host.user)),
         host.firewall.map(|firewall| format!("open {} for the other hosts, and 80 and 443 for all", firewall.name())),
+        former_address(host, address)
+            .map(|former| format!("change its address from {former} to {address}, while its services run on")),
         Some(
             match entry {
                 Entry::Init => "begin the swarm",

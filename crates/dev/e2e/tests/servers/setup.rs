@@ -1,6 +1,11 @@
 //! `skep setup`.
 
-use skep_e2e::{SOON, eventually};
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use skep_e2e::shell::Shell;
+use skep_e2e::{LATER, SOON, eventually};
 
 use super::bare::{boot, interrupt, laptop, on, servers};
 use crate::deploy::project::{Project, has};
@@ -12,6 +17,11 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
     on(&shell, 1, "mv /etc/ssh/keys /etc/ssh/other");
     on(&shell, 2, "mount -t tmpfs -o size=9m small /var/lib");
     has(&refusal(), &["server1: it does not accept your SSH key", "server2: its disk is full"]);
+    // As cloud-init writes root's key.
+    let sentence = r#"echo 'Please login as the user \"ubuntu\" rather than the user \"root\".'; exit 142"#;
+    shell.write("keys", &format!("command=\"{sentence}\" {}\n", shell.sh("cat key.pub").ok()));
+    on(&shell, 1, &format!("cp {}/keys /etc/ssh/keys", shell.folder.path().display()));
+    has(&refusal(), &["name ubuntu@server1 instead", "status 142", "rather than the user"]);
 
     on(
         &shell,
@@ -26,7 +36,15 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
         "test -d /usr/home; umount /var/lib; nft 'table ip own { chain in { type filter hook input priority \
          0; udp dport 4789 drop; }; }'",
     );
-    has(&refusal(), &["server1: kernel: Linux 4.19.0", "server2: closed from", ": 4789/udp."]);
+    has(
+        &refusal(),
+        &[
+            "server1: kernel: Linux 4.19.0",
+            "server2: closed from",
+            ": 4789/udp.",
+            "`nft insert rule ip own in 'ip saddr",
+        ],
+    );
     for host in [1, 2] {
         eventually(SOON, "no trace", || on(&shell, host, "ls -A /var/lib; command -v skep || true") == "dpkg");
     }
@@ -67,6 +85,95 @@ fn an_interrupted_setup_is_repeated_and_the_same_command_adds_and_replaces_hosts
     assert!(!refusal.contains("4789"), "{refusal}");
     laptop(&shell, &format!("{SETUP} root@server3 --forget node1")).ok();
     assert_eq!(roles(), "Leader. Reachable. Reachable.");
+}
+
+/// Runs a script on the first server while its daemon is stopped.
+fn restart_after(shell: &Shell, script: &str) {
+    on(shell, 1, &format!("systemctl disable --now skep.service; {script}; systemctl enable --now skep.service"));
+    eventually(LATER, "the manager is back", || shell.lab.on(1, &["skep", "node", "ls"]).stdout.contains("Ready"));
+}
+
+/// Gives the first server a name server on this machine. It knows every name, until it is told to know none.
+fn name_server(shell: &Shell) -> Arc<AtomicBool> {
+    const NO_SUCH_NAME: u8 = 3;
+    const TYPE_A: [u8; 4] = [0, 1, 0, 1];
+    let address = shell.lab.machine_address();
+    let socket = UdpSocket::bind((address.as_str(), 53)).expect("port 53 is free in the lab's network");
+    on(shell, 1, &format!("echo nameserver {address} >/etc/resolv.conf"));
+    let knows_names = Arc::new(AtomicBool::new(true));
+    let knows = knows_names.clone();
+    std::thread::spawn(move || {
+        let mut query = [0; 512];
+        while let Ok((length @ 12.., client)) = socket.recv_from(&mut query) {
+            let mut reply = query[..length].to_vec();
+            reply[2..4].copy_from_slice(&[0x81, 0x80]);
+            if !knows.load(Ordering::SeqCst) {
+                reply[3] |= NO_SUCH_NAME;
+            } else if reply.ends_with(&TYPE_A) {
+                // One answer: the name of the question is at 127.0.0.1, for no time.
+                reply[7] = 1;
+                reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 0, 0, 1]);
+            }
+            let _ = socket.send_to(&reply, client);
+        }
+    });
+    knows_names
+}
+
+#[test]
+fn a_swarm_is_ready_only_when_visitors_get_in_and_names_are_found() {
+    let Some(shell) = servers(1) else { return };
+    let setup = || laptop(&shell, "skep setup -y root@server1").ok();
+    let knows_names = name_server(&shell);
+    // The rules of Oracle's images, and a provider's firewall that the packets for port 443 do not pass.
+    on(
+        &shell,
+        1,
+        "for rule in '-m state --state ESTABLISHED' '-i lo' '-p tcp --dport 22'; do
+             iptables -A INPUT $rule -j ACCEPT
+         done
+         iptables -A INPUT -j DROP
+         nft 'table netdev outer { chain in { type filter hook ingress device eth0 priority 0; }; }'
+         nft add rule netdev outer in tcp dport 443 drop",
+    );
+    knows_names.store(false, Ordering::SeqCst);
+    let said = setup();
+    let command = "iptables -I INPUT -p tcp -m multiport --dports 80,443 -j ACCEPT";
+    has(&said, &[command, "packets for port 443 of", "do not reach the host", "daemon does not find the name"]);
+    assert!(!said.contains("ready"), "{said}");
+    has(&on(&shell, 1, "skep doctor || true"), &[command]);
+    has(&laptop(&shell, "skep network doctor").ok(), &["On node1 iptables' chain INPUT closes 80/tcp, 443/tcp"]);
+
+    on(&shell, 1, &format!("{command}; nft delete table netdev outer"));
+    knows_names.store(true, Ordering::SeqCst);
+    let by_ipv6 = format!("skep setup -y 'root@[::ffff:{}]:22'", shell.lab.address(1));
+    has(&laptop(&shell, &by_ipv6).ok(), &["The swarm production is ready"]);
+
+    // Containers now ask a server that is not there.
+    let settings = r#""dns": ["127.0.0.9"], "dns-opts": ["timeout:1", "attempts:1"]"#;
+    restart_after(&shell, &format!("sed -i 's/^{{/{{{settings}, /' /etc/docker/daemon.json"));
+    has(&setup(), &["but a container does not"]);
+}
+
+#[test]
+fn a_lone_manager_gets_another_address_when_the_next_host_cannot_reach_it() {
+    let Some(shell) = servers(2) else { return };
+    // Only the first server has this address, and packets to it do not leave the lab.
+    on(&shell, 1, "ip address add 10.19.0.5/32 dev eth0");
+    for host in [1, 2] {
+        on(&shell, host, "ip route add unreachable 10.19.0.0/16");
+    }
+    laptop(&shell, "skep setup -y root@server1 --subnet 10.19.0.0/16").ok();
+    let shop = Project::new(&shell, "shop", "services: {web: {image: skep/whoami, labels: {skep.http: shop.test}}}");
+    laptop(&shell, "cd shop; skep deploy --monitor 0s; docker -c production swarm update --task-history-limit 9").ok();
+    let tasks = shop.tasks("web");
+    restart_after(&shell, "ip address delete 10.19.0.5/32 dev eth0");
+
+    let plan = format!("change its address from 10.19.0.5 to {}", shell.lab.address(1));
+    has(&laptop(&shell, "skep setup -y root@server1 root@server2").ok(), &[&plan, "is ready"]);
+    shell.soon("get -H 'Host: shop.test' $NODE2", "Hostname");
+    assert_eq!(shop.tasks("web"), tasks);
+    has(&laptop(&shell, "docker -c production info").ok(), &["Task History Retention Limit: 9"]);
 }
 
 #[test]

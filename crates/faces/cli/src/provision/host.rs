@@ -9,12 +9,13 @@ use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use skep_provision::host::{Facts, Member, PROBE, Rights, quoted};
-use skep_provision::json::{items, text};
-use skep_provision::protocol::{GREETING, HEARTBEAT, Reply, Request};
+use skep_provision::json::{items, remove, text};
+use skep_provision::protocol::{GREETING, HEARTBEAT, Reply, Request, UNKNOWN_REQUEST};
 use skep_provision::release::Format;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines, empty};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines, empty};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::downloads::Package;
@@ -22,6 +23,8 @@ use super::ssh::Ssh;
 
 /// Time for an election, or for a host's first heartbeat.
 pub(super) const PATIENCE: Duration = Duration::from_mins(2);
+/// Time for ssh to end and give its reason, after its output has ended.
+const LAST_WORDS: Duration = Duration::from_secs(2);
 
 pub(super) struct Host {
     pub(super) facts: Facts,
@@ -32,7 +35,7 @@ pub(super) struct Host {
     replies: Mutex<Lines<BufReader<ChildStdout>>>,
     is_lost: AtomicBool,
     _heartbeat: AbortOnDropHandle<()>,
-    _child: Child,
+    child: Mutex<Child>,
 }
 
 pub(super) async fn retry<T>(limit: Duration, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -48,12 +51,20 @@ pub(super) async fn retry<T>(limit: Duration, attempt: impl AsyncFn() -> anyhow:
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0}: the connection was lost")]
-struct Lost(String);
+#[error("{destination}: the connection was lost: {reason}")]
+struct Lost {
+    destination: String,
+    reason: anyhow::Error,
+}
 
 /// Signs in, and finds the way to become root. It may ask the user.
 pub(super) async fn probe(ssh: &mut Ssh) -> anyhow::Result<Facts> {
-    let facts = Facts::parse(&ssh.destination, &ssh.run(PROBE, empty()).await?);
+    let output = ssh.run(PROBE, empty()).await?;
+    let facts = Facts::parse(&ssh.destination, &output);
+    // A key can be bound to a command, which runs in the place of ours.
+    if facts.architecture.is_empty() {
+        return Err(ssh.failure(Some(0), &output, &[]));
+    }
     if let Some(obstacle) = facts.obstacle() {
         bail!(obstacle);
     }
@@ -70,6 +81,16 @@ async fn send_line(input: &Mutex<ChildStdin>, line: &str) -> std::io::Result<()>
     let mut input = input.lock().await;
     input.write_all(format!("{line}\n").as_bytes()).await?;
     input.flush().await
+}
+
+/// Returns why ssh has ended. `stdout` has the part of its output that was not understood.
+async fn last_words(ssh: &Ssh, child: &mut Child, stdout: &str) -> anyhow::Error {
+    let mut stderr = Vec::new();
+    if let Some(stream) = &mut child.stderr {
+        let _ = timeout(LAST_WORDS, stream.read_to_end(&mut stderr)).await;
+    }
+    let status = timeout(LAST_WORDS, child.wait()).await.ok().and_then(Result::ok);
+    ssh.failure(status.and_then(|status| status.code()), stdout, &stderr)
 }
 
 async fn send_heartbeats(input: Arc<Mutex<ChildStdin>>) {
@@ -98,6 +119,7 @@ impl Host {
         let mut lines = BufReader::new(child.stdout.take().context("ssh has no output")?).lines();
         // If it fails, the host's message says why.
         let _ = input.write_all(package.map_or(&[], |package| &package.content)).await;
+        let mut said = String::new();
         while let Some(line) = lines.next_line().await? {
             if line == GREETING {
                 let input = Arc::new(Mutex::new(input));
@@ -109,15 +131,21 @@ impl Host {
                     input,
                     replies: Mutex::new(lines),
                     is_lost: AtomicBool::new(false),
-                    _child: child,
+                    child: Mutex::new(child),
                 });
             }
+            said += &format!("{line}\n");
         }
         drop(input);
-        Err(ssh.output(child).await.err().unwrap_or_else(|| anyhow!("no message")).context("skep does not run there"))
+        Err(last_words(&ssh, &mut child, &said).await.context("skep does not run there"))
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(&self, request: Request) -> anyhow::Result<T> {
+        self.ask_if_known(request).await?.with_context(|| format!("{}: {UNKNOWN_REQUEST}", self.ssh.destination))
+    }
+
+    /// Returns `None` if the host's skep is older than the request.
+    pub(super) async fn ask_if_known<T: DeserializeOwned>(&self, request: Request) -> anyhow::Result<Option<T>> {
         let mut replies = self.replies.lock().await;
         let exchange = async {
             send_line(&self.input, &json!(request).to_string()).await.ok()?;
@@ -125,11 +153,14 @@ impl Host {
         };
         let Some(line) = exchange.await else {
             self.is_lost.store(true, Ordering::Relaxed);
-            bail!(Lost(self.ssh.destination.clone()));
+            let reason = last_words(&self.ssh, &mut *self.child.lock().await, "").await;
+            bail!(Lost { destination: self.ssh.destination.clone(), reason });
         };
-        let value =
-            serde_json::from_str::<Reply>(&line)?.map_err(|error| anyhow!("{}: {error}", self.ssh.destination))?;
-        Ok(serde_json::from_value(value)?)
+        match serde_json::from_str::<Reply>(&line)? {
+            Ok(value) => Ok(Some(serde_json::from_value(value)?)),
+            Err(error) if error == UNKNOWN_REQUEST => Ok(None),
+            Err(error) => Err(anyhow!("{}: {error}", self.ssh.destination)),
+        }
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -189,6 +220,13 @@ impl Host {
     pub(super) async fn init(&self, address: &str, mut request: Value) -> anyhow::Result<()> {
         (request["ListenAddr"], request["AdvertiseAddr"]) = ("0.0.0.0:2377".into(), address.into());
         self.post("/swarm/init", request).await
+    }
+
+    /// Gives the only node of a swarm another address, as `docker swarm init --force-new-cluster` does.
+    pub(super) async fn change_address(&self, address: &str) -> anyhow::Result<()> {
+        let mut spec = self.get("/swarm").await?["Spec"].take();
+        remove(&mut spec["CAConfig"], "SigningCACert");
+        self.init(address, json!({ "ForceNewCluster": true, "Spec": spec })).await
     }
 
     pub(super) async fn join(&self, address: &str, manager: &Self, as_manager: bool) -> anyhow::Result<()> {

@@ -10,14 +10,15 @@ use serde_json::{Value, json};
 use skep_model::doctor::Diagnosis;
 use skep_provision::host::Remarks;
 use skep_provision::json::text;
-use skep_provision::network::{self, DATA_PATH_PORT, Heard, Port};
+use skep_provision::network::{self, DATA_PATH_PORT, Heard, Missed, Port};
 use skep_provision::protocol::Request;
-use skep_provision::setup::{Entry, describe, entries, grown_managers, newest_change};
+use skep_provision::setup::{Entry, describe, entries, former_address, grown_managers, is_alone, newest_change};
 use skep_provision::takeover::Record;
 
 use super::extras::ExtraFlags;
 use super::fleet::{self, FleetFlags, each, facts, say};
 use super::host::{Host, retry};
+use super::readiness;
 use super::ssh::parse_destination;
 use crate::api::Api;
 use crate::output::{Line, to_stdout};
@@ -25,8 +26,8 @@ use crate::output::{Line, to_stdout};
 /// Make servers a swarm, over SSH; the same command adds a host
 ///
 /// It checks every host and the ports between them, shows its plan, and asks. Then it installs skep, opens ufw or
-/// firewalld, joins the hosts, and makes the swarm the one that `skep deploy` talks to. After an interruption, run it
-/// again. Each host needs Linux with systemd, and root or sudo.
+/// firewalld, joins the hosts, makes the swarm the one that `skep deploy` talks to, and tries ports 80 and 443 from
+/// this machine. After an interruption, run it again. Each host needs Linux with systemd, and root or sudo.
 #[derive(Args)]
 #[command(after_help = "Examples:
   skep setup root@203.0.113.1 root@203.0.113.2 root@203.0.113.3
@@ -125,13 +126,17 @@ impl Setup {
             // A new connection, which has the user's new group.
             let api = self.fleet.remember(manager, &hosts).await?;
             try_network(&api, &hosts).await?;
-            extras.apply(&api, &self.fleet.name).await
+            let readiness = readiness::try_hosts(&hosts).await?;
+            // The faults may be the reason for a failure.
+            extras.apply(&api, &self.fleet.name).await.inspect_err(|_| crate::stack::warn(&readiness.faults))?;
+            anyhow::Ok(readiness)
         };
-        Box::pin(work).await.map_err(|error| {
+        let readiness = Box::pin(work).await.map_err(|error| {
             anyhow::anyhow!("{error:#}\nThe setup is not complete. Run the same command again to go on.")
         })?;
         let name = &self.fleet.name;
-        println!("\nThe swarm {name} is ready. In a folder with a Compose file, run `skep deploy`.");
+        println!();
+        to_stdout(&Vec::from_iter(readiness.conclusion(name).lines().map(Line::text)));
         println!("The docker CLI reaches it with `docker --context {name}`; its own context is unchanged.");
         Ok(())
     }
@@ -157,24 +162,32 @@ impl Setup {
         }
         fleet::examine(hosts, &mut remarks).await?;
         let mut tried = Vec::new();
-        for choice in network::choices(&facts(hosts), self.subnet) {
+        for choice in network::choices(&facts(hosts), self.subnet, is_alone(&self.nodes(hosts).await?)) {
             let heard = fleet::try_ports(hosts, &choice, ports).await?;
-            tried.push((network::closed(&facts(hosts), &choice, &heard, ports), (choice, heard)));
-            if tried.iter().any(|(closed, _)| closed.is_empty()) {
+            tried.push((network::missed(&choice, &heard, ports), choice, heard));
+            if tried.iter().any(|(missed, ..)| missed.is_empty()) {
                 break;
             }
         }
-        let no_address = || {
-            (
-                vec!["not every host has an IPv4 address of its own in the network: see --subnet".to_owned()],
-                Default::default(),
-            )
-        };
-        let (closed, best) =
-            tried.into_iter().min_by_key(|(closed, _)| closed.concat().len()).unwrap_or_else(no_address);
-        remarks.refusals.extend(closed);
+        let count = |missed: &[Missed]| missed.iter().map(|missed| missed.ports.len()).sum::<usize>();
+        let (missed, addresses, heard) = tried.into_iter().min_by_key(|(missed, ..)| count(missed)).unwrap_or_default();
+        if addresses.is_empty() {
+            remarks.refusals.push("not every host has an IPv4 address of its own in the network: see --subnet".into());
+        }
+        for missed in missed {
+            let host = &hosts[missed.host];
+            // A firewall that the setup opens has not counted.
+            let rules = match host.facts.firewall {
+                Some(_) => None,
+                None => {
+                    let (from, ports) = (Some(missed.sender), missed.ports.clone());
+                    host.ask_if_known::<Vec<_>>(Request::ClosingRules { from, ports }).await?
+                }
+            };
+            remarks.refusals.push(missed.describe(&facts(hosts), &addresses, &rules.unwrap_or_default()));
+        }
         crate::stack::warn(&remarks.notes);
-        fleet::refuse(&remarks.refusals).and(Ok(best))
+        fleet::refuse(&remarks.refusals).and(Ok((addresses, heard)))
     }
 
     fn forgets(&self, node: &Value) -> bool {
@@ -194,7 +207,8 @@ impl Setup {
         Ok(())
     }
 
-    async fn entries(&self, hosts: &[Host]) -> anyhow::Result<Vec<Entry>> {
+    /// Returns the swarm's nodes, without those that are to be forgotten.
+    async fn nodes(&self, hosts: &[Host]) -> anyhow::Result<Vec<Value>> {
         let managers = hosts.iter().filter(|host| is_manager(host));
         let lists = each(managers, async |manager| manager.list("/nodes").await).await?;
         let mut nodes = lists.into_iter().max_by_key(|nodes| newest_change(nodes)).unwrap_or_default();
@@ -209,12 +223,28 @@ impl Setup {
             ensure!(!nodes.iter().any(is_up), "the node {name} is not down, so it is not forgotten");
         }
         nodes.retain(|node| !self.forgets(node));
+        Ok(nodes)
+    }
+
+    async fn entries(&self, hosts: &[Host]) -> anyhow::Result<Vec<Entry>> {
+        let nodes = self.nodes(hosts).await?;
         entries(&facts(hosts), &nodes, self.managers.map(usize::from)).map_err(anyhow::Error::msg)
     }
 
     async fn form_swarm(&self, hosts: &mut [Host], addresses: &[Ipv4Addr], ports: &[Port]) -> anyhow::Result<()> {
         if let Some(manager) = first_manager(hosts) {
             self.forget_nodes(manager).await?;
+        }
+        for (host, address) in hosts.iter().zip(addresses) {
+            if former_address(&host.facts, *address).is_some() {
+                let name = &host.facts.destination;
+                ensure!(
+                    is_alone(&host.list("/nodes").await?),
+                    "{name} is not alone in its swarm: it keeps its address"
+                );
+                host.change_address(&address.to_string()).await?;
+                say(&format!("{name} now has the address {address}"));
+            }
         }
         fleet::open_firewalls(hosts, addresses, ports, true).await?;
         each(hosts.iter_mut().filter(|host| host.facts.member.is_none() || !host.facts.may_use_socket), async |host| {

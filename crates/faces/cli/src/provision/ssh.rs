@@ -1,16 +1,16 @@
 //! Runs scripts on a host with the user's own `ssh`, so that its configuration, keys and agent count.
 
+use std::net::Ipv6Addr;
 use std::process::Stdio;
 
 use anyhow::{Context, anyhow};
+use skep_client::ssh_destination;
 use skep_provision::host::{Rights, quoted};
+use skep_provision::ssh::{Failure, Way};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, Command};
 
 use crate::api::Api;
-
-/// The exit code of ssh's own errors.
-const SSH_FAILED: i32 = 255;
 
 pub(super) struct Ssh {
     /// `[USER@]HOST[:PORT]`
@@ -27,7 +27,9 @@ pub(super) fn parse_destination(text: &str) -> anyhow::Result<String> {
         !destination.is_empty() && !destination.contains([' ', '/', ',']),
         "write each host as USER@HOST, USER@HOST:PORT, or its name in ~/.ssh/config"
     );
-    Ok(destination.to_owned())
+    // The destination becomes part of a URL, in which an IPv6 address has brackets.
+    let (user, host) = destination.split_at(destination.rfind('@').map_or(0, |at| at + 1));
+    Ok(if host.parse::<Ipv6Addr>().is_ok() { format!("{user}[{host}]") } else { destination.to_owned() })
 }
 
 impl Ssh {
@@ -43,6 +45,19 @@ impl Ssh {
         })
     }
 
+    fn command(&self, flags: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(self.options.iter().flat_map(|option| ["-o", option]));
+        ssh.args(flags).args(ssh_destination(&self.destination));
+        ssh
+    }
+
+    /// Asks ssh for its settings, without a connection.
+    pub(super) async fn way(&self) -> anyhow::Result<Way> {
+        let settings = self.command(&["-G"]).stdin(Stdio::null()).output().await.context("cannot run ssh")?;
+        Ok(Way::parse(&String::from_utf8_lossy(&settings.stdout)))
+    }
+
     /// Starts a script, as root once `rights` are known.
     pub(super) async fn start(&self, script: &str) -> anyhow::Result<(Child, ChildStdin)> {
         let sudo = match self.rights {
@@ -51,11 +66,9 @@ impl Ssh {
             Rights::Root | Rights::None => "",
         };
         let script = format!("export PATH=$PATH:/usr/sbin:/sbin:/usr/local/bin\n{script}");
-        let mut ssh = Command::new("ssh");
-        ssh.args(self.options.iter().flat_map(|option| ["-o", option]));
-        ssh.args(["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveCountMax=8", "--"]);
-        ssh.args([format!("ssh://{}", self.destination), format!("{sudo}sh -c {}", quoted(&script))]);
-        let mut child = ssh
+        let mut child = self
+            .command(&["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveCountMax=8"])
+            .arg(format!("{sudo}sh -c {}", quoted(&script)))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -68,6 +81,7 @@ impl Ssh {
         Ok((child, input))
     }
 
+    /// Returns the standard output of a script.
     pub(super) async fn run(&self, script: &str, mut content: impl AsyncRead + Unpin) -> anyhow::Result<String> {
         let (child, mut input) = self.start(script).await?;
         let (sent, output) =
@@ -77,15 +91,31 @@ impl Ssh {
 
     pub(super) async fn output(&self, child: Child) -> anyhow::Result<String> {
         let output = child.wait_with_output().await?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no message");
-        match output.status.code() {
-            Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            Some(SSH_FAILED) if last.contains("Permission denied") => Err(anyhow!(
-                "it does not accept your SSH key. Name the right one with -i, or add yours with ssh-copy-id ({last})"
-            )),
-            Some(SSH_FAILED) => Err(anyhow!("{last} (`ssh ssh://{}` must work)", self.destination)),
-            _ => Err(anyhow!("{}", errors.trim())),
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        if !output.status.success() {
+            return Err(self.failure(output.status.code(), &stdout, &output.stderr));
+        }
+        Ok(stdout.into_owned())
+    }
+
+    pub(super) fn failure(&self, code: Option<i32>, stdout: &str, stderr: &[u8]) -> anyhow::Error {
+        let mut words = ssh_destination(&self.destination);
+        words.retain(|word| word != "--");
+        let (sign_in, stderr) = (&format!("ssh {}", words.join(" ")), &String::from_utf8_lossy(stderr));
+        anyhow!(Failure { destination: &self.destination, sign_in, code, stdout, stderr }.describe())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_address_gets_the_brackets_of_a_url() {
+        for (given, kept) in
+            [("root@fd00::1", "root@[fd00::1]"), ("ssh://[fd00::1]:22/", "[fd00::1]:22"), ("a:22", "a:22")]
+        {
+            assert_eq!(parse_destination(given).unwrap(), kept);
         }
     }
 }

@@ -7,6 +7,7 @@ mod facts;
 mod findings;
 mod parse;
 mod sys;
+mod web_ports;
 
 use std::io::Write;
 use std::path::Path;
@@ -16,7 +17,8 @@ use facts::Facts;
 use findings::{Finding, State};
 
 pub(crate) fn run(data_root: Option<&Path>, format: &skep_cli::Format) -> anyhow::Result<ExitCode> {
-    let findings = findings::examine(&Facts::gather(data_root));
+    let mut findings = findings::examine(&Facts::gather(data_root));
+    findings.extend(web_ports::examine());
     format.report(&findings, || print(&findings))?;
     Ok(if findings::worst(&findings) == State::Fails { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
@@ -40,7 +42,7 @@ fn print(findings: &[Finding]) -> std::io::Result<()> {
     println!();
     match (count(State::Fails), count(State::Warning)) {
         (0, 0) => println!("No problems found."),
-        (0, warnings) => println!("Everything works, with warnings: {warnings}."),
+        (0, warnings) => println!("No check failed. Warnings: {warnings}."),
         (failures, _) => {
             println!("{failures} of {} checks failed: features that depend on them will not work.", findings.len());
         }

@@ -2,8 +2,9 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, connect, send, setsockopt, socket,
@@ -14,13 +15,18 @@ use skep_provision::network::{Heard, Port};
 
 const ROUNDS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(250);
+const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const BUFFER_BYTES: usize = 8 << 20;
 /// A UDP packet has these bytes, and then the time at which it was sent.
 const MARK: &[u8] = b"skep knock";
 
 /// Its threads end when it is dropped.
 #[derive(Default)]
-pub(super) struct Listener(Arc<Mutex<Heard>>);
+pub(super) struct Listener {
+    heard: Arc<Mutex<Heard>>,
+    is_wanted: Arc<()>,
+    threads: Vec<JoinHandle<()>>,
+}
 
 impl Listener {
     pub(super) fn start(ports: &[Port], before_firewall: bool) -> anyhow::Result<Self> {
@@ -31,36 +37,47 @@ impl Listener {
                 (AddressFamily::Inet, SockType::Raw, SockProtocol::Udp),
             ],
         };
-        let listener = Self::default();
+        let mut listener = Self::default();
         for (family, kind, protocol) in kinds {
             let raw = UdpSocket::from(socket(*family, *kind, SockFlag::SOCK_CLOEXEC, *protocol)?);
             let _ = setsockopt(&raw, sockopt::RcvBufForce, &BUFFER_BYTES);
             raw.set_read_timeout(Some(PAUSE))?;
-            let (heard, ports) = (Arc::downgrade(&listener.0), ports.to_vec());
-            std::thread::spawn(move || {
-                let mut packet = [0; 64];
-                while heard.strong_count() > 0 {
-                    if let Ok(length) = raw.recv(&mut packet)
-                        && let Some(found) = parse(&packet[..length])
-                        && ports.contains(&found.1)
-                        && let Some(heard) = heard.upgrade()
-                    {
-                        let mut heard = locked(&heard);
-                        heard.ports.insert(found);
-                        if let Some(delay) = delay_ms(&packet[..length]) {
-                            let shortest = heard.delays_ms.entry(found.0).or_insert(delay);
-                            *shortest = delay.min(*shortest);
-                        }
-                    }
-                }
-            });
+            let (heard, is_wanted) = (listener.heard.clone(), Arc::downgrade(&listener.is_wanted));
+            let ports = ports.to_vec();
+            listener.threads.push(std::thread::spawn(move || note_packets(&raw, &ports, &heard, &is_wanted)));
         }
         Ok(listener)
     }
 
+    /// Includes the packets that have arrived and are not read yet.
     pub(super) fn heard(self) -> Heard {
-        locked(&self.0).clone()
+        drop(self.is_wanted);
+        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+        locked(&self.heard).clone()
     }
+}
+
+fn note_packets(raw: &UdpSocket, ports: &[Port], heard: &Mutex<Heard>, is_wanted: &Weak<()>) {
+    let note_next = || {
+        let mut packet = [0; 64];
+        let Ok(length) = raw.recv(&mut packet) else { return false };
+        if let Some(found) = parse(&packet[..length]).filter(|found| ports.contains(&found.1)) {
+            let mut heard = locked(heard);
+            heard.ports.insert(found);
+            if let Some(delay) = delay_ms(&packet[..length]) {
+                let shortest = heard.delays_ms.entry(found.0).or_insert(delay);
+                *shortest = delay.min(*shortest);
+            }
+        }
+        true
+    };
+    while is_wanted.strong_count() > 0 {
+        note_next();
+    }
+    let _ = raw.set_nonblocking(true);
+    // On a busy host the queue is never empty.
+    let began = Instant::now();
+    while note_next() && began.elapsed() < DRAIN_LIMIT {}
 }
 
 fn now_ms() -> i64 {

@@ -1,6 +1,7 @@
-//! The URLs of services, and the check of a new domain.
+//! The URLs of services, the check of a new domain, and look-ups of names.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::Json;
@@ -25,6 +26,11 @@ pub(super) fn routes() -> Vec<Route> {
                 .query("domain", "A host name.")
                 .returns::<DomainCheck>(),
         ),
+        get("/skep/sites/addresses", Need::Admin, addresses).manual(
+            doc("Returns the addresses that this host's daemon finds for a domain.")
+                .query("domain", "A host name.")
+                .returns::<Vec<String>>(),
+        ),
     ]
 }
 
@@ -35,13 +41,21 @@ async fn list(State(state): State<ServerState>) -> Result<Json<BTreeMap<String, 
 
 async fn check(State(state): State<ServerState>, query: Params) -> Result<Json<DomainCheck>> {
     let (view, domain) = (state.node().view()?, query.text("domain"));
+    let (leads_here, summary) = judge_domain(&view, domain, &look_up(domain).await?);
+    Ok(Json(DomainCheck { leads_here, summary }))
+}
+
+async fn addresses(query: Params) -> Result<Json<BTreeSet<IpAddr>>> {
+    Ok(Json(look_up(query.text("domain")).await?))
+}
+
+/// A name that is not found in time has no addresses.
+async fn look_up(domain: &str) -> Result<BTreeSet<IpAddr>> {
     let is_label =
         |label: &str| !label.is_empty() && label.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
     if domain.len() > MAX_DOMAIN_BYTES || !domain.split('.').all(is_label) {
         return Err(ApiError::invalid("invalid domain: write only the name, such as shop.example.com"));
     }
     let answer = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((domain, 0))).await;
-    let found = answer.into_iter().flatten().flatten().map(|address| address.ip()).collect();
-    let (leads_here, summary) = judge_domain(&view, domain, &found);
-    Ok(Json(DomainCheck { leads_here, summary }))
+    Ok(answer.into_iter().flatten().flatten().map(|address| address.ip()).collect())
 }
