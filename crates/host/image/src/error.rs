@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 use skep_model::ErrorKind;
 
+/// Beginning of Docker's text for a registry's `DENIED`.
+pub(crate) const ACCESS_DENIED: &str = "pull access denied";
+
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     #[error("No such image: {0}")]
@@ -21,6 +24,9 @@ pub enum ImageError {
     /// The registry has refused the credentials.
     #[error("{0}")]
     Unauthorized(String),
+    /// The registry has refused every login of a service. The text says how to store a new one.
+    #[error("{0}")]
+    LoginRefused(String),
     /// The registry's name, certificate or answer is invalid.
     #[error("{0}")]
     Registry(String),
@@ -77,7 +83,7 @@ impl ImageError {
             Self::NoSuchImage(_) | Self::NotFound(_) => ErrorKind::NotFound,
             Self::InvalidReference(_) | Self::Invalid(_) => ErrorKind::Invalid,
             Self::Conflict(_) => ErrorKind::Conflict,
-            Self::Unauthorized(_) => ErrorKind::Forbidden,
+            Self::Unauthorized(_) | Self::LoginRefused(_) => ErrorKind::Forbidden,
             Self::Registry(_)
             | Self::Unreachable(_)
             | Self::Unavailable(_)
@@ -96,6 +102,20 @@ impl ImageError {
     /// Whether the registry has given no verdict about the image: it was not reached, or has failed.
     pub fn is_without_verdict(&self) -> bool {
         matches!(self, Self::Registry(_) | Self::Unreachable(_) | Self::Unavailable(_))
+    }
+
+    /// Whether the registry has turned the caller away, so that another login may succeed. Some hide a repository.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Unauthorized(_) | Self::NotFound(_))
+    }
+
+    /// Whether `registry` has blamed the login. Docker Hub also denies the access to a name that it lacks.
+    pub fn blames_login(&self, registry: &str) -> bool {
+        match self {
+            Self::Unauthorized(_) => true,
+            Self::NotFound(text) => text.starts_with(ACCESS_DENIED) && registry != "docker.io",
+            _ => false,
+        }
     }
 
     pub fn is_disk_full(&self) -> bool {

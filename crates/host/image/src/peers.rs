@@ -29,6 +29,9 @@ pub trait Peers: Send + Sync + std::fmt::Debug {
     /// the registry, too. The error is an [`Attempt::failure`], or names a manager that is too slow.
     async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError>;
 
+    /// Returns the [`crate::ImageStore::proof`] of a host that has the image with this id as `image`.
+    async fn proof(&self, image: &Reference, id: &ImageId) -> Option<Vec<Vec<u8>>>;
+
     /// Asks a manager which image of the swarm's nodes this host may have by that name.
     async fn find_by_name(&self, name: &Reference) -> Option<Digest>;
 }

@@ -63,7 +63,7 @@ pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
 pub use kinds::git;
 pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
 pub use kinds::quotas::quota_rows;
-pub use kinds::registries::check_login;
+pub use kinds::registries::{check_login, stack_of_service, stored_login};
 pub use kinds::restores::recovery::{RecoveryChoice, StateChoice};
 pub use kinds::restores::{snapshot_path, snapshot_to_read, why_not_loadable};
 pub use kinds::stacks::image_update::volumes_to_back_up;

@@ -319,6 +319,11 @@ pub enum Question {
     Builders,
     /// To a manager: asks which of these images, each an id with its tags, services use.
     InUse(Vec<(String, Vec<String>)>),
+    /// To a manager: asks for the logins with which the caller may pull an image that it needs.
+    Logins(String),
+    /// Asks for the manifests and config of the image `NAME@DIGEST`, which may be private. Only a manager need not
+    /// know its id.
+    Proof { image: String, id: Option<String> },
 }
 
 /// Request of a move's target, or of a standby's host, to the volume's home.

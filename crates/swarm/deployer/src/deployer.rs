@@ -13,6 +13,7 @@ use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::Labels;
 use skep_model::images::BuildHost;
 use skep_model::reference::Reference;
+use skep_model::secret::SecretBytes;
 use skep_model::stack::Origin;
 use skep_model::stack::git::{DeployOptions, GitWish};
 use skep_model::task::Placement;
@@ -267,26 +268,44 @@ impl Deployer {
         };
         let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
         let view = self.node.view()?;
+        let stored = view.registry_logins(stack);
         let [role, _] = roles_of_commit(&view, stack, &author.caller.role);
         let builder = &Author { label: author.label.clone(), caller: Caller { role, ..author.caller.clone() } };
         let collected = blocking(move || collect(&view, &files, name, &asked)).await;
         let (mut bundle, translation) = collected.map_err(refused)?;
+        let options = &self.without_expired_logins(&stored, wish.options.clone()).await;
         let mut warnings = Vec::new();
         if purpose == Purpose::Deploy {
             for (place, builds) in translation.builds_by_host(self.build_hosts(&translation.placements_of_builds())?) {
                 let start = |request| host.build(builder, place.node.as_deref(), request);
                 for build in &builds {
                     let log = self.node.happenings().build_of(&build.image);
-                    let built = builds::run(&start, &builder.caller.role, &commit, build, &wish.options, log).await?;
+                    let built = builds::run(&start, &builder.caller.role, &commit, build, options, log).await?;
                     bundle.add_image(&build.service, &built.id);
                     warnings.extend(built.warning);
                 }
             }
         }
-        let mut ready = self.prepare(host, author, bundle, None, &wish.options, purpose).await?;
+        let mut ready = self.prepare(host, author, bundle, None, options, purpose).await?;
         ready.deployment.origin = Origin::Git { commit: commit.hash.clone(), subject: commit.subject.clone() };
         ready.warnings.extend(warnings);
         Ok(Ready { commit: commit.hash.clone(), ..ready })
+    }
+
+    /// A followed branch keeps the logins that were sent with its first deploy. One that the registry now refuses must
+    /// not hide the stored one.
+    async fn without_expired_logins(
+        &self,
+        stored: &BTreeMap<String, SecretBytes>,
+        mut options: DeployOptions,
+    ) -> DeployOptions {
+        for registry in stored.keys() {
+            let Some(sent) = skep_node::registry_auth(options.registry_logins.get(registry)) else { continue };
+            if self.node.engine().images().login(sent).await.is_err_and(|error| error.is_refusal()) {
+                options.registry_logins.remove(registry);
+            }
+        }
+        options
     }
 
     async fn turn<'a>(&'a self, stack: &'a str) -> Turn<'a> {

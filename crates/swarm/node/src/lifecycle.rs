@@ -96,9 +96,10 @@ impl Inner {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
         let disk = DiskKeeper::new(engine.clone(), builder.clone(), config.keeps_images);
         let net = sandboxes.net().clone();
-        let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.report.clone(), sender));
-        let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
+        let executor =
+            Arc::new(EngineExecutor::new(&config, engine.clone(), sharing.clone(), net, disk.report.clone(), sender));
+        let proxy = executor.proxy.clone();
         let volumes = Volumes::new(&config, engine.clone(), executor.clone(), sharing.clone());
         let backups = Backups::new(engine.clone(), config.hostname.clone());
         let host =

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use skep_model::error::sentence;
 
 use crate::ImageError;
+use crate::error::ACCESS_DENIED;
 
 const NO_SUCH_HOST: &str = "no such host";
 
@@ -80,7 +81,7 @@ impl Refusal {
         let text = self.text();
         match self.code.as_str() {
             "DENIED" => ImageError::NotFound(format!(
-                "pull access denied for {familiar_name}, repository does not exist or may require 'docker login': {text}"
+                "{ACCESS_DENIED} for {familiar_name}, repository does not exist or may require 'docker login': {text}"
             )),
             "MANIFEST_UNKNOWN" => ImageError::NotFound(format!("manifest for {familiar} not found: {text}")),
             "NAME_UNKNOWN" => ImageError::NotFound(format!("repository {familiar_name} not found: {text}")),

@@ -71,6 +71,34 @@ async fn a_nested_index_is_pulled_and_shared_and_costs_no_get_the_second_time() 
 }
 
 #[tokio::test]
+async fn a_private_image_is_pulled_with_the_login_that_works_and_its_copy_is_proven_by_its_digest() {
+    let mut blobs = Blobs::default();
+    let mut images = [blobs.image(&host_platform().architecture), blobs.image("sparc")];
+    images[1]["platform"] = json!({ "os": "linux", "architecture": "sparc" });
+    let top = blobs.index(&images)["digest"].as_str().unwrap().to_owned();
+    let address = serve(move |request, _| {
+        // The login `ci:new`.
+        if !request.contains("Y2k6bmV3") {
+            return response("401 Unauthorized", "www-authenticate: Basic realm=\"r\"\r\n", "");
+        }
+        let name = request.split_once(" HTTP").unwrap().0.rsplit('/').next().unwrap();
+        response("200 OK", &format!("docker-content-digest: {name}\r\n"), blobs.0.get(name).map_or("{}", |text| text))
+    });
+    let login =
+        |password: &str| crate::RegistryAuth { username: "ci".into(), password: password.into(), ..Default::default() };
+    let (fixture, name) = (Fixture::new().await, format!("{address}/app@{top}"));
+    let error = fixture.store.pull_with_any(&name, &[login("old")]).await.unwrap_err();
+    assert!(error.blames_login(&address.to_string()), "{error:?}");
+    let id = fixture.store.pull_with_any(&name, &[login("old"), login("new")]).await.unwrap();
+
+    let reference = name.parse().unwrap();
+    let mut proof = fixture.store.proof(&reference).unwrap();
+    assert_eq!(ImageStore::proven_id(&reference, &proof), Some(id));
+    *proof.last_mut().unwrap() = br#"{"os": "linux", "rootfs": {"type": "layers"}}"#.to_vec();
+    assert_eq!(ImageStore::proven_id(&reference, &proof), None);
+}
+
+#[tokio::test]
 async fn oversized_refusals_and_endless_lists_of_tags_are_not_read() {
     let address = serve(|request, _| match request.contains("/tags/list") {
         true => {

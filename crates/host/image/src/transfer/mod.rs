@@ -2,6 +2,7 @@
 
 mod borrow;
 mod download;
+mod for_tasks;
 mod inspect;
 mod manifests;
 mod pull;

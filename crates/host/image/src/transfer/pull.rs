@@ -110,25 +110,6 @@ impl ImageStore {
         Ok((digest, self.add_image(config, kept, documents).await?))
     }
 
-    /// Same as [`Self::pull`], but asks the swarm's managers if that fails.
-    #[boxed]
-    pub async fn pull_for_task(&self, image: &str, auth: Option<RegistryAuth>) -> Result<()> {
-        let pulled = self.pull(image, PullOptions { auth, platform: None }, ProgressSender::silent()).await;
-        let (Err(error), Some(peers)) = (&pulled, self.inner.peers.get()) else { return pulled.map(drop) };
-        if error.is_disk_full() {
-            return pulled.map(drop);
-        }
-        let reference = parse_reference(image)?;
-        let Some(id) = peers.fetch_for_task(&reference, error.is_without_verdict()).await? else {
-            return pulled.map(drop);
-        };
-        if reference.digest.is_none() {
-            return self.borrow_tag(tag_key(&reference), id).await;
-        }
-        let name = Reference { tag: None, ..reference };
-        self.change(|state| drop(state.name(name, id, now()))).await
-    }
-
     /// Downloads an image without adding it to the store, and returns its config and layers.
     #[boxed]
     pub async fn pull_layers(

@@ -83,9 +83,13 @@ impl ImageStore {
             .filter(|_| image.id != *digest)
             .collect();
         manifests.dedup();
+        self.read_documents(manifests, &image.id)
+    }
+
+    pub(super) fn read_documents(&self, manifests: Vec<&Digest>, id: &ImageId) -> Result<Vec<Vec<u8>>> {
         let read =
             |digest| fs::read(self.manifest_path(digest)).map_err(ImageError::io("read", self.manifest_path(digest)));
-        manifests.into_iter().map(read).chain([self.raw_config(&image.id)]).collect()
+        manifests.into_iter().map(read).chain([self.raw_config(id)]).collect()
     }
 
     #[boxed]
@@ -133,7 +137,7 @@ impl ImageStore {
 }
 
 /// Checks that each document has the digest that the one before it names. Returns the manifest's layers.
-fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<Vec<Descriptor>> {
+pub(super) fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<Vec<Descriptor>> {
     let check = |expected: &Digest, bytes: &[u8]| match Digest::of(bytes) {
         actual if actual == *expected => Ok(()),
         actual => Err(ImageError::DigestMismatch { expected: expected.to_string(), actual: actual.to_string() }),

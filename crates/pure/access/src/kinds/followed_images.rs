@@ -35,6 +35,7 @@ pub(super) fn pin(
         present.is_none_or(|present| spec.mode.is_job() || !is_same_template(&spec.task, &present.task_as_sent()));
     let earlier = present.map(images_by_place).unwrap_or_default();
     let credentials = spec.task.container.pull_auth.clone();
+    let stored_login = super::registries::login_for(request.view, spec, &spec.task.container);
     let own_registry = spec.task.container.image.parse::<Reference>().ok().map(|name| name.domain);
     let mut lacking = Vec::new();
     let mut warnings = Vec::new();
@@ -48,6 +49,7 @@ pub(super) fn pin(
             lacking.extend(known.is_none().then(|| NameQuery {
                 image: image.to_owned(),
                 credentials: credentials.clone().filter(|_| own_registry.as_ref() == Some(&name.domain)),
+                stored_login: stored_login.clone().filter(|_| own_registry.as_ref() == Some(&name.domain)),
                 is_pinned: was_followed,
                 may_be_short_id: request.caller.role == Role::Admin,
             }));

@@ -15,6 +15,7 @@ use skep_model::service::ServiceSpec;
 use skep_model::stack::Revision;
 use skep_store::{Change, View};
 
+use super::registries::stored_login;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageOnNodes, NodeImageQuery};
@@ -107,7 +108,10 @@ impl<'a> Known<'a> {
             let names = if is_own { &mut known.own } else { &mut known.used_by_others };
             names.extend(spec.task.named_images());
             if !is_own {
-                let with_login = images_with_logins(spec).filter(|(_, login)| login.is_some());
+                // A login that was stored after the service was written serves its pulls too.
+                let has_stored =
+                    |image: &str| image.parse().is_ok_and(|name| stored_login(view, spec, &name).is_some());
+                let with_login = images_with_logins(spec).filter(|(image, login)| login.is_some() || has_stored(image));
                 known.behind_logins.extend(with_login.filter_map(|(image, _)| repository(image)));
             }
             for image in spec.task.images() {

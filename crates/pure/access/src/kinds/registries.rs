@@ -17,9 +17,22 @@ use crate::request::Request;
 /// Limit of the logins of one stack, and of those of the swarm.
 const MAX_LOGINS: usize = 20;
 
+/// Returns the name of a service's stack, which is empty if it has none.
+pub fn stack_of_service(spec: &ServiceSpec) -> &str {
+    spec.labels.get(STACK_LABEL).map_or("", String::as_str)
+}
+
+/// Returns the stored login that a service may use for an image. A Kubernetes pod has only its `imagePullSecrets`.
+pub fn stored_login(view: &View, spec: &ServiceSpec, image: &Reference) -> Option<SecretBytes> {
+    if spec.task.setup().is_some() {
+        return None;
+    }
+    view.registry_login(stack_of_service(spec), image)
+}
+
 /// Returns the stored login for the image of a service's container.
 pub(crate) fn login_for(view: &View, spec: &ServiceSpec, container: &ContainerSpec) -> Option<SecretBytes> {
-    view.registry_login(spec.labels.get(STACK_LABEL).map_or("", String::as_str), &container.image.parse().ok()?)
+    stored_login(view, spec, &container.image.parse().ok()?)
 }
 
 /// Gives a spec that has no login the stored one.
@@ -67,12 +80,7 @@ pub(crate) fn log_in(request: &Request<'_>, login: &RegistryLogin) -> Result<Adm
             "there are {MAX_LOGINS} logins: remove one with `skep registry logout`"
         )));
     }
-    let warning =
-        old_users(view, &key).map(|names| format!("these services get the new login with their next deploy: {names}"));
-    let is_new = view.get::<RegistryLogin>(&key).is_none_or(|old| old.spec != login);
-    Ok(request
-        .admit_as("registry.login", &key, vec![view.put(Resource::new(&key, login.clone()))])
-        .warning(warning.filter(|_| is_new)))
+    Ok(request.admit_as("registry.login", &key, vec![view.put(Resource::new(&key, login.clone()))]))
 }
 
 pub(crate) fn log_out(request: &Request<'_>, stack: &str, registry: &str) -> Result<Admitted> {

@@ -1,11 +1,13 @@
 //! Chooses the advice for a task that has ended, by its error.
 
 use skep_model::explain::Topic;
+use skep_model::reference::Reference;
 use skep_model::size::format_bytes;
 use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, OOM_KILLED, START_FAILED, UNHEALTHY};
 
 use super::ServiceContext;
 use super::place::FREE_SPACE;
+use crate::sharing::{LOGIN_REFUSED, Logins};
 
 /// Stands in for the error of a task whose program has ended well.
 pub(super) const EXIT_0: &str = "exit code 0";
@@ -30,10 +32,13 @@ impl ServiceContext<'_> {
             format!("Correct the mount, which `docker service inspect --pretty {name}` shows.")
         } else if error.contains(START_FAILED) {
             format!("It never ran. Check its command, user and ports in `docker service inspect --pretty {name}`.")
+        } else if let Some(advice) = self.login_advice(error) {
+            advice
         } else if topic == Topic::Image {
             format!(
-                "Check that {image} exists and can be pulled (`docker pull {image}` on that host). If it needs \
-                 credentials, send them with `docker service update --with-registry-auth --image {image} {name}`."
+                "Check that {image} exists and can be pulled (`docker pull {image}` on that host). If it needs a login, \
+                 store one with `skep registry login`, or send yours with `docker service update --with-registry-auth \
+                 --image {image} {name}`."
             )
         } else if error.contains(UNHEALTHY) {
             "Its health check fails: see `docker inspect` of the container on that host, under State.Health.".to_owned()
@@ -49,6 +54,19 @@ impl ServiceContext<'_> {
                 "See its output with `docker service logs {name}`, and its first crash with `skep timeline {name}`."
             )
         }
+    }
+
+    /// Returns `None` unless the error is a registry's refusal of a login.
+    pub(super) fn login_advice(&self, error: &str) -> Option<String> {
+        let spec = &self.service.spec;
+        let mut images = spec.task.named_images().filter_map(|image| image.parse::<Reference>().ok());
+        let image = images.find(|image| error.contains(&format!("{} {LOGIN_REFUSED}", image.domain)))?;
+        let command = Logins::of_service(self.view, spec, &image).command(&image);
+        Some(format!(
+            "The login has expired, or does not open {}. Store a new one with `{command}`. The next pull uses it, \
+             without a deploy.",
+            image.familiar_name()
+        ))
     }
 
     fn memory_advice(&self) -> String {

@@ -28,7 +28,8 @@ impl ServiceContext<'_> {
             let place = format!("{} on {}", self.view.task_name(&task), hosts(self.view, std::slice::from_ref(&task)));
             let error = &task.status.error;
             if task.container_reports().next().is_none() && !error.is_empty() {
-                let advice = "Push or load the image, or correct its name. The task then starts by itself.";
+                let usual = "Push or load the image, or correct its name. The task then starts by itself.";
+                let advice = self.login_advice(error).unwrap_or_else(|| usual.to_owned());
                 out.push(finding(Topic::Image, format!("{place} waits for an image: {error}."), advice));
             }
             for (lifecycle, report) in task.container_reports() {

@@ -142,6 +142,28 @@ fn failing_tasks_are_grouped_by_error() {
 }
 
 #[test]
+fn a_refused_login_is_named_with_the_command_that_replaces_it() {
+    let mut world = World::new(1);
+    let image = "registry.test/web:1";
+    let web = world.create("web", |spec| spec.task.container.image = image.into());
+    world.lead();
+    let task = world.tasks(&web).remove(0);
+    let error = crate::sharing::Logins::default().refusal(&image.parse().unwrap(), "expired");
+    let status = skep_model::task::TaskStatus {
+        state: skep_model::task::TaskState::Rejected,
+        message: "preparing".into(),
+        error,
+        ..task.status
+    };
+    let report = skep_model::assignment::TaskReport { task_id: task.id, status };
+    world.apply(vec![skep_store::Change::SetTaskStatus(vec![report])]);
+    let told = explain(&world, &web);
+    let finding = told.findings.iter().find(|finding| finding.about == Topic::Image).unwrap();
+    assert!(finding.says.contains("registry.test refused the login (expired)"), "{told:?}");
+    assert!(finding.advice.contains("`skep registry login registry.test`"), "{told:?}");
+}
+
+#[test]
 fn a_paused_update_comes_with_advice_to_continue_or_roll_back() {
     let mut world = world();
     let web = world.create("web", |s| replicas(s, 3));

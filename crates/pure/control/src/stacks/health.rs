@@ -260,7 +260,9 @@ impl Watch {
             false if !self.is_lenient && !may_try_again(view, service, task) => 1,
             true | false => ATTEMPTS_WITHOUT_RISK,
         };
-        let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since;
+        // An older task may have been rejected for a cause that the deploy has mended, such as an expired login.
+        let is_stale = |task: &Task| task.status.state == TaskState::Rejected && task.meta.created_at < self.since;
+        let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since && !is_stale(task);
         let failed_in = |tasks: &Vec<&'a Task>| {
             let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
             let keeps_failing = |task: &&&Task| {

@@ -172,6 +172,24 @@ fn a_service_is_created_only_once_its_gates_are_open_and_the_deploy_ends_after_t
 }
 
 #[test]
+fn a_deploy_that_mends_a_login_is_not_failed_by_the_tasks_that_the_old_one_cost() {
+    let with_login = |login: &str| {
+        let mut content = content([service("web", "private", &[])]);
+        spec(&mut content, "web").task.container.pull_auth = Some(skep_model::secret::SecretBytes(login.into()));
+        content
+    };
+    let mut world = world();
+    assert_eq!(world.deploy(with_login("old")), Outcome::Deployed);
+    world.missing.insert("private".into());
+    world.exit(&world.running_ids("web")[0], 1);
+    world.pass(MINUTE + Duration::from_secs(2));
+    assert!(world.all_tasks("web").iter().any(|task| task.status.state == TaskState::Rejected));
+    world.missing.clear();
+    assert_eq!(world.deploy(with_login("new")), Outcome::Deployed);
+    assert_eq!(world.running_ids("web").len(), 1);
+}
+
+#[test]
 fn a_failed_migration_is_not_repeated_and_stops_no_old_task() {
     let mut world = world();
     assert_eq!(world.deploy(shop("done", "api", "web")), Outcome::Deployed);

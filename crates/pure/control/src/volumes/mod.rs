@@ -58,6 +58,7 @@ pub(crate) use self::copies::Copies;
 pub use self::drain::{Drained, preview_drain};
 pub(crate) use self::history::remember_data;
 pub(crate) use self::notes::home_notes;
+pub(crate) use self::orders::arriving_services;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
 pub use self::pairs::reason_to_wait;

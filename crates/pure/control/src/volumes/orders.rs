@@ -194,11 +194,23 @@ fn images(view: &View, node: &NodeId, name: &str) -> Vec<ImagePull> {
     by_image.into_iter().map(|(image, auth)| ImagePull { image: image.to_owned(), auth: auth.clone() }).collect()
 }
 
+/// Returns the names of the volumes for which a node is the target of a move, or has a standby.
+fn arriving<'a>(view: &'a View, node: &NodeId) -> impl Iterator<Item = &'a str> {
+    let volumes = view.all::<Volume>();
+    volumes
+        .filter(move |volume| nodes_with_a_copy_to_make(volume.status).any(|own| own == node))
+        .map(|volume| volume.name)
+}
+
 /// Whether a node is the target of a move or has a standby, and one of the volume's services has this image.
 pub fn awaits_image(view: &View, node: &NodeId, image: &str) -> bool {
-    let mut arriving =
-        view.all::<Volume>().filter(|volume| nodes_with_a_copy_to_make(volume.status).any(|own| own == node));
-    arriving.any(|volume| images(view, node, volume.name).iter().any(|pull| pull.image == image))
+    arriving(view, node).any(|name| images(view, node, name).iter().any(|pull| pull.image == image))
+}
+
+/// Returns the services of the volumes that are [`arriving`].
+pub(crate) fn arriving_services(view: &View, node: &NodeId) -> Vec<skep_model::ServiceId> {
+    let uses = Uses::of(view);
+    arriving(view, node).flat_map(|name| uses.of_volume(name)).map(|used| used.service.id.clone()).collect()
 }
 
 /// The nodes whose orders depend on a resource, and that must hear of its change at once.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_control::automation::images::{Found, content, is_news};
+use skep_control::sharing::Logins;
 use skep_image::ImageError;
 use skep_model::automation::images::ImageUpdates;
 use skep_model::error::sentence;
 use skep_model::reference::Reference;
+use skep_model::secret::SecretBytes;
 use skep_model::service::Service;
 use skep_node::{Node, registry_auth};
 use skep_store::View;
@@ -41,23 +43,43 @@ impl<'a> Registries<'a> {
         Self { node, tags: BTreeMap::new(), digests: BTreeMap::new(), manifests: BTreeMap::new() }
     }
 
+    /// Tries the logins that a pull would try, until one is not refused.
     pub(super) async fn look(&mut self, view: &View, service: &Service) -> Result<Found, Failure> {
+        let image = &service.spec.task.container.image;
+        let running = image.parse::<Reference>().map_err(|error| Failure::Final(error.to_string()))?;
+        let logins = Logins::of_service(view, &service.spec, &running);
+        let mut outcome = self.look_with(view, service, &running, logins.auths.first()).await;
+        for login in logins.auths.iter().skip(1) {
+            if matches!(outcome, Err(Failure::Final(_)))
+                && let Ok(found) = self.look_with(view, service, &running, Some(login)).await
+            {
+                outcome = Ok(found);
+            }
+        }
+        outcome
+    }
+
+    async fn look_with(
+        &mut self,
+        view: &View,
+        service: &Service,
+        running: &Reference,
+        login: Option<&SecretBytes>,
+    ) -> Result<Found, Failure> {
         let images = self.node.engine().images();
-        let container = &service.spec.task.container;
-        let auth = || registry_auth(container.pull_auth.as_ref());
-        let running = container.image.parse::<Reference>().map_err(|error| Failure::Final(error.to_string()))?;
+        let auth = || registry_auth(login);
         let mut tag = running.tag_or_latest().ok_or_else(|| Failure::Final("the image has no tag".into()))?.to_owned();
         let mut name = Reference { tag: None, digest: None, ..running.clone() };
         if let Some(policy) = view.policy::<ImageUpdates>(&service.spec).filter(|policy| policy.tags.is_some()) {
             let present = Reference { tag: Some(tag.clone()), ..name.clone() };
             let newer = images.newer_tags_in_registry(&present, auth());
-            let offered = ask(&mut self.tags, service, &present, TAGS_TIMEOUT, newer).await?;
+            let offered = ask(&mut self.tags, login, &present, TAGS_TIMEOUT, newer).await?;
             tag = policy.choose_tag(&tag, &offered).to_owned();
         }
         name.tag = Some(tag);
         let head = async { Ok(images.digest_in_registry(&name, auth()).await?.map(|digest| digest.to_string())) };
         name.digest = Some(
-            ask(&mut self.digests, service, &name, REGISTRY_TIMEOUT, head)
+            ask(&mut self.digests, login, &name, REGISTRY_TIMEOUT, head)
                 .await?
                 .ok_or_else(|| Failure::Final("the image is built into skep".into()))?,
         );
@@ -66,13 +88,13 @@ impl<'a> Registries<'a> {
             return Ok(Found { image, contents: None });
         }
         let offered =
-            ask(&mut self.manifests, service, &name, REGISTRY_TIMEOUT, images.manifests_in_registry(&name, auth()))
+            ask(&mut self.manifests, login, &name, REGISTRY_TIMEOUT, images.manifests_in_registry(&name, auth()))
                 .await?;
         // A running image without a digest, or one that the registry has deleted, counts as different.
         let mut own = Vec::new();
         if running.digest.is_some() {
-            let question = images.manifests_in_registry(&running, auth());
-            match ask(&mut self.manifests, service, &running, REGISTRY_TIMEOUT, question).await {
+            let question = images.manifests_in_registry(running, auth());
+            match ask(&mut self.manifests, login, running, REGISTRY_TIMEOUT, question).await {
                 Ok(manifests) => own = manifests,
                 Err(Failure::Final(_)) => {}
                 Err(outage) => return Err(outage),
@@ -84,12 +106,12 @@ impl<'a> Registries<'a> {
 
 async fn ask<T: Clone>(
     known: &mut Answers<T>,
-    service: &Service,
+    login: Option<&SecretBytes>,
     name: &Reference,
     limit: Duration,
     question: impl Future<Output = Result<T, ImageError>>,
 ) -> Result<T, Failure> {
-    let key = (name.clone(), service.spec.task.container.pull_auth.as_ref().map(|auth| auth.0.clone()));
+    let key = (name.clone(), login.map(|auth| auth.0.clone()));
     if let Some(answer) = known.get(&key) {
         return answer.clone();
     }

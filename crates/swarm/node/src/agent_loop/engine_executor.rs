@@ -48,15 +48,25 @@ use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
 use crate::proxy::{HostProxy, containers};
+use crate::sharing::Sharing;
+
+/// What an image is pulled for. A service also has the swarm's logins, a Kubernetes pod only its `imagePullSecrets`.
+#[derive(Clone, Copy)]
+enum User {
+    Service,
+    KubernetesPod,
+}
 
 pub(crate) struct EngineExecutor {
     pub(crate) engine: Engine,
+    sharing: Arc<Sharing>,
     net: Net,
     disk: Arc<DiskReport>,
     pub(crate) proxy: Arc<HostProxy>,
     containers_for_leader: containers::Watch,
     containers_for_proxy: containers::Watch,
     plan_journal: PathBuf,
+    exec_root: std::path::PathBuf,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
     generic_resources: Vec<GenericResource>,
@@ -71,6 +81,7 @@ impl EngineExecutor {
     pub(crate) fn new(
         config: &NodeConfig,
         engine: Engine,
+        sharing: Arc<Sharing>,
         net: Net,
         disk: Arc<DiskReport>,
         connections: mpsc::Sender<DuplexStream>,
@@ -80,8 +91,10 @@ impl EngineExecutor {
             containers_for_leader: containers::Watch::new(&engine),
             containers_for_proxy: containers::Watch::new(&engine),
             engine,
+            sharing,
             net,
             disk,
+            exec_root: config.exec_root.clone(),
             plan_journal: config.exec_root.join(plan_journal::FILE),
             hostname: config.hostname.clone(),
             labels: config.labels.subscribe(),
@@ -108,13 +121,17 @@ impl EngineExecutor {
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
     /// written, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
-        /// Time for which a node keeps trying before a task fails for its image.
-        const PATIENCE: std::time::Duration = std::time::Duration::from_mins(2);
-        skep_outbound::retry::patiently(PATIENCE, ImageError::is_temporary, || self.try_to_get_image(request).boxed())
-            .await
+        self.get_image_for(User::Service, request).await
     }
 
-    async fn try_to_get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
+    async fn get_image_for(&self, user: User, request: &PullRequest) -> Result<(), ImageError> {
+        /// Time for which a node keeps trying before a task fails for its image.
+        const PATIENCE: std::time::Duration = std::time::Duration::from_mins(2);
+        let attempt = || self.try_to_get_image(user, request).boxed();
+        skep_outbound::retry::patiently(PATIENCE, ImageError::is_temporary, attempt).await
+    }
+
+    async fn try_to_get_image(&self, user: User, request: &PullRequest) -> Result<(), ImageError> {
         let images = self.engine.images();
         if images.resolve(&request.image).is_ok() {
             return images.renew_borrowed(&request.image).await;
@@ -127,7 +144,10 @@ impl EngineExecutor {
         if let Some(id) = request.image.parse().ok().filter(|_| is_bare_id(&request.image)) {
             return images.fetch_by_id(&id).await;
         }
-        images.pull_for_task(&request.image, auth_of(request)?).await
+        match user {
+            User::Service => self.sharing.pull_for_service(&request.image, request.auth.as_ref()).await,
+            User::KubernetesPod => images.pull_for_task(&request.image, auth_of(request)?.as_slice()).await,
+        }
     }
 
     /// Pulls an image that the host has. That copy serves while the registry cannot be reached, but not if it refuses.
@@ -152,7 +172,7 @@ impl EngineExecutor {
     pub(crate) async fn pull_image(&self, request: &PullRequest) -> Result<(), String> {
         match self.get_image(request).await {
             Ok(()) => Ok(()),
-            Err(ImageError::Invalid(reason)) => Err(reason),
+            Err(ImageError::Invalid(reason) | ImageError::LoginRefused(reason)) => Err(reason),
             // The image exists or may exist, so Docker's text below would mislead.
             Err(error)
                 if error.is_disk_full() || error.is_wrong_content() || matches!(error, ImageError::Unavailable(_)) =>
@@ -273,8 +293,10 @@ impl Executor for EngineExecutor {
         engine_labels.extend(self.disk.labels());
         let (engine, net) = (self.engine.clone(), self.net.clone());
         let inventory = skep_os::blocking(move || super::inventory::read(&engine, &net)).await;
+        let exec_root = self.exec_root.clone();
         NodeDescription {
             inventory,
+            crashes: skep_os::blocking(move || skep_os::crashes::list(&exec_root)).await,
             containers: self.routed_containers(),
             hostname: self.hostname.get(),
             os: "linux".into(),
@@ -343,7 +365,10 @@ impl Executor for EngineExecutor {
     async fn pull_for_pod(&self, request: &PullRequest, refreshes: bool) -> Result<(), String> {
         let is_refresh =
             refreshes && !spec::is_builtin(&request.image) && self.engine.images().resolve(&request.image).is_ok();
-        let pulled = if is_refresh { self.refresh_image(request).await } else { self.get_image(request).await };
+        let pulled = match is_refresh {
+            true => self.refresh_image(request).await,
+            false => self.get_image_for(User::KubernetesPod, request).await,
+        };
         pulled.map_err(|error| error.sentence())
     }
 

@@ -158,6 +158,12 @@ impl Peers for Sharing {
         outcome
     }
 
+    async fn proof(&self, image: &Reference, id: &ImageId) -> Option<Vec<Vec<u8>>> {
+        let member = self.member()?;
+        let own = member.node_id();
+        super::private::find_copy(&member, |node| *node != own, image, Some(id)).await.map(|(_, documents)| documents)
+    }
+
     async fn find_by_name(&self, name: &Reference) -> Option<Digest> {
         let member = self.member().filter(|member| member.addresses().len() > 1)?;
         let mut managers = Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id));

@@ -79,7 +79,12 @@ impl Sharing {
         if let Some(id) = self.images.by_short_id(&query.image).filter(|_| query.may_be_short_id) {
             return Meaning::Digest(id.to_string());
         }
-        let registry = match self.ask_registry(&name, registry_auth(query.credentials.as_ref())).await {
+        let mut answer = self.ask_registry(&name, registry_auth(query.credentials.as_ref())).await;
+        if answer == Err(Registry::LacksName) && query.stored_login.is_some() && query.stored_login != query.credentials
+        {
+            answer = self.ask_registry(&name, registry_auth(query.stored_login.as_ref())).await;
+        }
+        let registry = match answer {
             Ok(digest) => return digest.map_or(Meaning::PerNode, |digest| Meaning::Digest(digest.to_string())),
             Err(registry) => registry,
         };

@@ -9,6 +9,7 @@ mod lookup;
 mod meaning;
 mod names;
 mod peer;
+mod private;
 mod serve;
 mod shun;
 

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use skep_cluster::message::Question;
 use skep_control::large_swarm::offering_nodes;
-use skep_control::sharing::{Trust, choose_image, trust};
+use skep_control::sharing::{Logins, Trust, choose_image, trust};
 use skep_control::stacks::{ImageOrders, kept_images};
 use skep_control::volumes::awaits_image;
-use skep_image::{Distribution, Filters, ImageError, ImageId, ProgressSender, PullOptions, RegistryAuth, Unpublished};
+use skep_image::{Distribution, Filters, ImageError, ImageId, RegistryAuth, Unpublished};
 use skep_model::NodeId;
 use skep_model::images::{ImageOrder, pin_of};
 use skep_model::reference::Reference;
@@ -17,6 +17,7 @@ use skep_store::View;
 
 use super::Sharing;
 use super::peer::{ANSWER_DEADLINE, NoAnswer, Peer, ask_managers};
+use super::private::{find_copy, readable};
 use crate::member::Member;
 
 /// A node's answer to [`Question::Name`].
@@ -255,11 +256,24 @@ impl Sharing {
         };
         let architecture = &view.node(node_id)?.description.architecture;
         let offers = offers(member, &view, name).await;
-        let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);
-        // A pull would take the name from this host's own image.
-        if may_pull && architecture == skep_os::machine::architecture() && self.images.unpublished(name).is_none() {
-            let options = PullOptions { auth: auth.clone(), platform: None };
-            if let Ok(id) = self.images.pull(&name.to_string(), options, ProgressSender::silent()).await {
+        let mut logins = Logins::of_node(&view, node_id, name).unwrap_or_default();
+        // A node of an older release has tried only its task's login.
+        let has_other_login = logins.auths.iter().any(|login| Some(login) != auth.as_ref());
+        auth.iter().for_each(|auth| logins.add(auth));
+        let logins = readable(&logins);
+        if architecture == skep_os::machine::architecture() {
+            // Without a login the service has no claim to a private image, and a public one has been asked for.
+            if !logins.is_empty()
+                && let Some((id, _)) = find_copy(member, |id| id != node_id, name, None).await
+            {
+                return Some(id);
+            }
+            let is_worth_a_pull = may_pull || (has_other_login && *node_id != member.node_id());
+            // A pull would take the name from this host's own image.
+            if is_worth_a_pull
+                && self.images.unpublished(name).is_none()
+                && let Ok(id) = self.images.pull_with_any(&name.to_string(), &logins).await
+            {
                 return Some(id);
             }
         }
@@ -270,7 +284,7 @@ impl Sharing {
             return Some(image.id);
         }
         let of_worker = choose(name, suitable(), Registry::LacksName)?;
-        match self.images.distribution_inspect(&name.to_string(), auth).await {
+        match self.images.distribution_inspect(&name.to_string(), logins.into_iter().next()).await {
             Err(error) if Registry::after(&error, self.images.is_without_hub()) == Registry::LacksName => {
                 return Some(of_worker.id);
             }

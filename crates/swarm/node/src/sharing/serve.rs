@@ -10,13 +10,14 @@ use skep_cluster::ca::Identity;
 use skep_cluster::message::Question;
 use skep_cluster::transport::proto::{Envelope, sharing_server};
 use skep_cluster::transport::{PING_DEADLINE, PING_PERIOD, pack, peer_of, unpack};
-use skep_control::sharing::{Trust, trust};
+use skep_control::sharing::{Logins, Trust, trust};
 use skep_model::node::Role;
 use tonic::transport::server::{Router, Server};
 use tonic::{Request, Response, Status};
 
 use super::Sharing;
 use super::names::in_use;
+use super::private::LoginsAnswer;
 use crate::member::Member;
 
 const MAX_QUESTION_BYTES: usize = 1 << 20;
@@ -41,7 +42,7 @@ impl Sharing {
         let member = self.member().ok_or_else(|| Status::unavailable("this host is not in a swarm"))?;
         let caller = peer_of(request)?.identity.filter(|caller| {
             caller.cluster_id == member.tls().current().identity.cluster_id
-                && !caller.has_expired(crate::clock::now())
+                && caller.is_valid(crate::clock::now())
                 && member.knows(&caller.node_id)
         });
         Ok((member, caller.ok_or_else(|| Status::permission_denied("only members of the swarm may call this"))?))
@@ -53,6 +54,7 @@ impl sharing_server::Sharing for Sharing {
     async fn ask(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let (member, caller) = self.admit(&request)?;
         let view = || member.manager().map(|it| it.view()).ok_or_else(|| Status::failed_precondition("not a manager"));
+        let is_manager = caller.role == Role::Manager && member.knows_manager(&caller.node_id);
         Ok(Response::new(match unpack(request.get_ref())? {
             Question::Rank(digest) => pack(&self.rank(&parse(&digest)?)),
             Question::Documents(digest) => {
@@ -62,9 +64,7 @@ impl sharing_server::Sharing for Sharing {
                 pack(&documents.into_iter().map(ByteBuf::from).collect::<Vec<_>>())
             }
             Question::Step(key) => pack(&self.builder.shared_record(&key)),
-            Question::Name(name) if caller.role == Role::Manager && member.knows_manager(&caller.node_id) => {
-                pack(&self.images.unpublished(&parse(&name)?))
-            }
+            Question::Name(name) if is_manager => pack(&self.images.unpublished(&parse(&name)?)),
             Question::Name(_) => return Err(Status::permission_denied("only managers may call this")),
             Question::TaskImage { image, may_pull } => {
                 pack(&self.provide(&member, &caller.node_id, &parse(&image)?, may_pull).await)
@@ -78,6 +78,12 @@ impl sharing_server::Sharing for Sharing {
                     .collect::<Vec<_>>(),
             ),
             Question::InUse(images) => pack(&in_use(&view()?, images)),
+            Question::Logins(image) => {
+                let logins = Logins::of_node(&view()?, &caller.node_id, &parse(&image)?);
+                let answer: LoginsAnswer = logins.map(|Logins { auths, owner }| (auths, owner));
+                pack(&answer)
+            }
+            Question::Proof { image, id } => pack(&self.proof_for(&parse(&image)?, id.as_deref(), is_manager)),
         }))
     }
 
