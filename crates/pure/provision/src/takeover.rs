@@ -2,6 +2,7 @@
 //! come out.
 
 mod back;
+mod images;
 mod lost_host;
 mod plan;
 mod services;

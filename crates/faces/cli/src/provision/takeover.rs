@@ -293,7 +293,7 @@ async fn finish(run: &mut Run<'_>) -> anyhow::Result<()> {
     run.enter(Stage::Finished).await?;
     for (host, plan) in run.planned() {
         host.tell(Request::Finish { docker_root: plan.docker_root.clone() }).await?;
-        say(&format!("To free the room on {}, remove {}/set-aside-*", plan.hostname, plan.docker_root));
+        plan.how_to_free_room().iter().for_each(|sentence| say(sentence));
     }
     Ok(())
 }

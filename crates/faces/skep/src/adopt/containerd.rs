@@ -15,6 +15,8 @@ use skep_model::reference::Reference;
 
 use super::bolt::{self, Pair};
 
+const SYSTEM_CONFIG: &str = "/etc/containerd/config.toml";
+const SYSTEM_ROOT: &str = "/var/lib/containerd";
 const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const BLOBS: &str = "io.containerd.content.v1.content/blobs/sha256";
 const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1.overlayfs";
@@ -22,7 +24,7 @@ const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1.overlayfs";
 const DANGLING: &str = "moby-dangling@";
 
 pub(super) struct Containerd {
-    root: PathBuf,
+    pub(super) root: PathBuf,
     /// Digests of indexes or manifests by the image's name, without the intermediate images of builds.
     pub(super) targets: BTreeMap<String, String>,
     /// Numbers of the snapshots' directories, by the container's id.
@@ -50,6 +52,19 @@ fn varint(bytes: &[u8]) -> u64 {
 /// Returns the tag that a name stands for, if it is one.
 pub(super) fn tag_of(name: &str) -> Option<String> {
     name.parse::<Reference>().ok().filter(|name| name.digest.is_none()).map(|name| name.familiar())
+}
+
+/// Returns the root of the containerd that runs as a service of its own.
+pub(super) fn system_root() -> PathBuf {
+    let config = std::fs::read_to_string(SYSTEM_CONFIG).unwrap_or_default();
+    PathBuf::from(configured_root(&config).unwrap_or(SYSTEM_ROOT))
+}
+
+/// Reads `root` from containerd's TOML. Those in its tables belong to plugins.
+fn configured_root(config: &str) -> Option<&str> {
+    let lines = config.lines().map(str::trim).take_while(|line| !line.starts_with('['));
+    let (_, value) = lines.filter_map(|line| line.split_once('=')).find(|(key, _)| key.trim() == "root")?;
+    value.split(['"', '\'']).nth(1).filter(|root| !root.is_empty())
 }
 
 impl Containerd {
@@ -103,6 +118,11 @@ impl Containerd {
         anyhow::bail!("{} lacks blobs of {target}: pull the image again", self.root.display())
     }
 
+    /// Finds the image of a container's saved state.
+    pub(super) fn image_of(&self, saved: &Value) -> anyhow::Result<Image> {
+        self.image(saved["ImageManifest"]["digest"].as_str().or(saved["Image"].as_str()).unwrap_or_default())
+    }
+
     /// Directory of a container's writable layer.
     pub(super) fn files(&self, container_id: &str) -> anyhow::Result<PathBuf> {
         let number = self.snapshots.get(container_id).context("containerd has no snapshot of it")?;
@@ -125,5 +145,16 @@ impl Containerd {
         header.set_size(manifest.len() as u64);
         archive.append_data(&mut header, "manifest.json", manifest.as_bytes())?;
         Ok(archive.into_inner()?.rewind()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_was_moved_to_another_disk_is_found() {
+        assert_eq!(configured_root("version = 2\nroot = \"/mnt/containerd\" # moved\n"), Some("/mnt/containerd"));
+        assert_eq!(configured_root("#root = \"/var/lib/containerd\"\n[plugins.other]\nroot = '/other'\n"), None);
     }
 }

@@ -32,23 +32,45 @@ struct Piece {
 }
 
 const RAW_BYTES: u8 = 2;
+const TAR_SPLIT: &str = "tar-split.json.gz";
+
+/// Returns an image's config, and the chain ids of its layers from the bottom up.
+fn config_and_chain(source: &Source, id: &str) -> anyhow::Result<(Vec<u8>, Vec<Digest>)> {
+    let config = read(&source.store().join("imagedb/content/sha256").join(id))?;
+    let image: skep_image::ImageFile = serde_json::from_slice(&config)?;
+    let mut chain: Vec<Digest> = Vec::new();
+    for diff_id in image.rootfs.diff_ids {
+        chain.push(chain.last().map_or(diff_id.clone(), |below| Digest::of(format!("{below} {diff_id}").as_bytes())));
+    }
+    Ok((config, chain))
+}
+
+fn layer_directory(source: &Source, chain_id: &Digest) -> PathBuf {
+    source.store().join("layerdb/sha256").join(chain_id.hex())
+}
+
+/// Fails unless the store has the config and all layers of an image.
+pub(super) fn require_whole(source: &Source, id: &str) -> anyhow::Result<()> {
+    for chain_id in config_and_chain(source, id)?.1 {
+        let layer = layer_directory(source, &chain_id);
+        source.files(&layer.join("cache-id"))?;
+        ensure!(layer.join(TAR_SPLIT).is_file(), "{} lacks {TAR_SPLIT}", layer.display());
+    }
+    Ok(())
+}
 
 /// Writes the archive of one image, and rewinds the file.
 pub(super) fn write_archive(source: &Source, id: &str, tags: &[String], file: &mut File) -> anyhow::Result<()> {
-    let config = read(&source.store().join("imagedb/content/sha256").join(id))?;
-    let image: skep_image::ImageFile = serde_json::from_slice(&config)?;
+    let (config, chain) = config_and_chain(source, id)?;
     let (mut archive, mut layers) = (tar::Builder::new(file), Vec::new());
-    let mut chain: Option<Digest> = None;
-    for diff_id in image.rootfs.diff_ids {
-        let id = chain.map_or(diff_id.clone(), |below| Digest::of(format!("{below} {diff_id}").as_bytes()));
-        let layer = source.store().join("layerdb/sha256").join(id.hex());
+    for id in chain {
+        let layer = layer_directory(source, &id);
         let mut header = tar::Header::new_gnu();
         let mut entry = archive.append_writer(&mut header, id.hex())?;
         write_layer(&layer, &source.files(&layer.join("cache-id"))?, &mut entry)
             .with_context(|| format!("cannot read layer {}", layer.display()))?;
         entry.finish()?;
         layers.push(id.hex().to_owned());
-        chain = Some(id);
     }
     let manifest = json!([{ "Config": "config.json", "RepoTags": tags, "Layers": layers }]).to_string();
     for (name, bytes) in [("config.json", &config[..]), ("manifest.json", manifest.as_bytes())] {
@@ -61,7 +83,7 @@ pub(super) fn write_archive(source: &Source, id: &str, tags: &[String], file: &m
 
 /// The daemon checks the result against the layer's digest.
 fn write_layer(layer: &Path, files: &Path, out: &mut impl Write) -> anyhow::Result<()> {
-    let lines = BufReader::new(flate2::read::GzDecoder::new(File::open(layer.join("tar-split.json.gz"))?));
+    let lines = BufReader::new(flate2::read::GzDecoder::new(File::open(layer.join(TAR_SPLIT))?));
     for piece in serde_json::Deserializer::from_reader(lines).into_iter::<Piece>() {
         let piece = piece?;
         if piece.kind == RAW_BYTES {

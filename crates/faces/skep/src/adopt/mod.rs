@@ -8,6 +8,7 @@ mod compare;
 mod containerd;
 mod images;
 mod kind;
+mod proof;
 mod source;
 mod volumes;
 
@@ -25,6 +26,7 @@ use skep_client::{BlockingClient, Client};
 
 use self::choice::Traces;
 use self::kind::{CONTAINER, Kind, NETWORK, VOLUME};
+pub(crate) use self::proof::prove;
 use self::source::{Object, Source, is_task, name_of, text, volumes_of};
 use crate::args::AdoptFlags;
 
@@ -259,8 +261,7 @@ impl<'a> Adoption<'a> {
         }
         // The name may stand for a newer image by now.
         let named = self.inspect(&format!("/images/{}/json", text(&container.request["Image"])))?;
-        let manifest = saved["ImageManifest"]["digest"].as_str().unwrap_or_else(|| text(&saved["Image"]));
-        let blobs = self.source.containerd_of(saved)?.map(|containerd| containerd.image(manifest)).transpose()?;
+        let blobs = self.source.containerd_of(saved)?.map(|containerd| containerd.image_of(saved)).transpose()?;
         let id = blobs.as_ref().map_or_else(|| text(&saved["Image"]), |image| image.id.as_str());
         if self.find(&CONTAINER, &container.name)?.is_some_and(|found| found["Image"] != id) {
             return Err(CONTAINER.conflict(&container.name, "its image differs"));

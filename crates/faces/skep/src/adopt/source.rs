@@ -7,10 +7,8 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::bolt::{self, Pair};
-use super::containerd::Containerd;
+use super::containerd::{self, Containerd};
 
-/// Root of a containerd that runs as a service of its own.
-const SYSTEM_CONTAINERD: &str = "/var/lib/containerd";
 const NETWORKS: &str = "network/files/local-kv.db";
 const NETWORK_PREFIX_BYTES: usize = 8;
 /// The local network that dockerd makes when it joins a swarm.
@@ -103,7 +101,7 @@ impl Source {
     /// The system's containerd may serve another dockerd, so it counts only if this one shows signs of its store.
     fn find_containerd(&self) -> Option<PathBuf> {
         let has_snapshots = || self.containers().iter().flatten().any(is_in_containerd);
-        let system = (!self.store().is_dir() || has_snapshots()).then(|| PathBuf::from(SYSTEM_CONTAINERD));
+        let system = (!self.store().is_dir() || has_snapshots()).then(containerd::system_root);
         std::iter::once(self.root.join("containerd/daemon")).chain(system).find(|root| Containerd::is_at(root))
     }
 

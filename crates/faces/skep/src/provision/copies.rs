@@ -120,7 +120,10 @@ pub(super) fn copy_images(host: &HostPlan) -> anyhow::Result<()> {
             let copy = match store.resolve(id) {
                 Ok(copy) => copy,
                 Err(_) => {
-                    load.await.with_context(|| format!("cannot copy the image {}", names.first().unwrap_or(id)))?
+                    let name = names.first().unwrap_or(id);
+                    load.await.with_context(|| {
+                        format!("cannot copy the image {name}: pull or build it again, or remove it")
+                    })?
                 }
             };
             for name in names {

@@ -44,8 +44,12 @@ pub(super) fn of_host(with_sizes: bool) -> anyhow::Result<HostSurvey> {
     let root = data_root();
     let space = nix::sys::statvfs::statvfs(root.ancestors().find(|path| path.exists()).unwrap_or(&root))?;
     let copied = || bytes_on_disk(&root.join(super::copies::STAGING));
+    let info = docker.get("/info")?;
+    let proof = crate::adopt::prove(Path::new(text(&info["DockerRootDir"])))?;
     Ok(HostSurvey {
-        info: docker.get("/info")?,
+        info,
+        unreadable: proof.failures,
+        containerd_root: proof.outer_store.map(|root| root.display().to_string()),
         images: items(&docker.get("/images/json")?).to_vec(),
         plugins: items(&docker.get("/plugins")?).to_vec(),
         free_bytes: if with_sizes { space.blocks_available() * space.fragment_size() + copied() } else { u64::MAX },

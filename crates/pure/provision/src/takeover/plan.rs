@@ -1,4 +1,4 @@
-//! Puts the plan together, and has its parts that concern neither volumes nor services.
+//! Puts the plan together, and has its parts that concern neither volumes, images nor services.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use skep_model::Labels;
 use skep_model::extras::volumes::{is_generated_name, successor};
 
 use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
-use super::{services, volumes};
+use super::{images, services, volumes};
 use crate::json::{items, name, pick, remove, text};
 
 /// The room that stays free after the copies.
@@ -43,8 +43,10 @@ pub fn plan(survey: &Survey) -> Plan {
     for (position, host) in survey.hosts.iter().enumerate() {
         add_containers(host, position, &mut plan);
         refuse_plugins(survey, host, &mut plan);
-        add_images(survey, host, &mut plan.hosts[position]);
+        note_selinux(host, &mut plan);
         let own = &mut plan.hosts[position];
+        images::choose(survey, host, own, &mut plan.remarks);
+        images::refuse_lost(survey, host, own, &mut plan.remarks);
         own.bytes += own.volumes.iter().filter_map(|volume| host.filled.get(volume.source.as_ref()?)).sum::<u64>();
         if own.bytes + SPARE_BYTES > host.free_bytes {
             plan.remarks.refusals.push(format!(
@@ -74,6 +76,7 @@ fn host_plan(survey: &Survey, host: &HostSurvey) -> HostPlan {
             .unwrap_or_default(),
         node_id,
         docker_root: text(&host.info["DockerRootDir"]).to_owned(),
+        containerd_root: host.containerd_root.clone(),
         ..HostPlan::default()
     }
 }
@@ -177,25 +180,13 @@ fn refuse_plugins(survey: &Survey, host: &HostSurvey, plan: &mut Plan) {
     }
 }
 
-/// Takes the images in use, and the named ones that no registry has.
-fn add_images(survey: &Survey, host: &HostSurvey, own: &mut HostPlan) {
-    let of_services = Vec::from_iter(
-        survey.services.iter().map(|service| text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])),
-    );
-    let users = Vec::from_iter(
-        host.containers.iter().filter(|container| volumes::runs(container) || volumes::service_of(container).is_none()),
-    );
-    for image in &host.images {
-        let names = items(&image["RepoTags"]).iter().chain(items(&image["RepoDigests"])).map(text);
-        let names = Vec::from_iter(names.filter(|name| !name.starts_with("<none>")).map(str::to_owned));
-        let is_named =
-            |name: &String| of_services.iter().any(|used| used.rsplit('@').next() == name.rsplit('@').next());
-        let is_only_here = !names.is_empty() && items(&image["RepoDigests"]).is_empty();
-        if is_only_here || names.iter().any(is_named) || users.iter().any(|container| container["Image"] == image["Id"])
-        {
-            own.bytes += image["Size"].as_u64().unwrap_or(0);
-            own.images.insert(text(&image["Id"]).to_owned(), names);
-        }
+/// skep gives its containers no SELinux labels.
+fn note_selinux(host: &HostSurvey, plan: &mut Plan) {
+    if items(&host.info["SecurityOptions"]).contains(&json!("name=selinux")) {
+        plan.remarks.notes.push(format!(
+            "On {}, Docker confines containers with SELinux. skep does not, so they lose that protection.",
+            text(&host.info["Name"])
+        ));
     }
 }
 

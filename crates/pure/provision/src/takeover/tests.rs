@@ -65,6 +65,76 @@ fn plugins_userns_remap_and_a_full_disk_are_refused_by_name() {
     }
 }
 
+/// One host without a swarm, whose images have these tags and digests.
+fn with_images(is_in_containerd: bool, images: &[(&str, &str)]) -> Survey {
+    let image = |(tag, repository): &(&str, &str)| {
+        let digests =
+            Vec::from_iter((!repository.is_empty()).then(|| format!("{repository}@sha256:{}", "a".repeat(64))));
+        json!({ "Id": format!("id of {tag}"), "RepoTags": [tag], "RepoDigests": digests })
+    };
+    let status = Vec::from_iter(is_in_containerd.then_some(["driver-type", "io.containerd.snapshotter.v1"]));
+    let host = HostSurvey {
+        info: json!({ "Name": "host0", "DockerRootDir": "/docker", "DriverStatus": status }),
+        images: images.iter().map(image).collect(),
+        free_bytes: u64::MAX,
+        ..HostSurvey::default()
+    };
+    Survey { hosts: vec![host], ..Survey::default() }
+}
+
+fn moving_names(plan: &Plan) -> Vec<&str> {
+    plan.hosts[0].images.values().flatten().map(String::as_str).collect()
+}
+
+#[test]
+fn from_containerds_store_every_tagged_image_moves_and_none_passes_for_a_registrys() {
+    let plan = plan(&with_images(true, &[("nginx:1", "nginx"), ("report:1", "report")]));
+    assert_eq!(moving_names(&plan), ["nginx:1", "report:1"]);
+}
+
+#[test]
+fn from_overlay2_an_image_moves_unless_it_is_listed_as_a_registrys() {
+    let plan = plan(&with_images(false, &[("nginx:1", "nginx"), ("previous:1", "shop"), ("report:1", "")]));
+    assert_eq!(Vec::from_iter(plan.hosts[0].images.keys()), ["id of previous:1", "id of report:1"]);
+    assert_eq!(plan.remarks.notes, ["These unused images from registries stay behind on host0: nginx:1."]);
+}
+
+#[test]
+fn a_container_whose_image_has_lost_its_blobs_stops_the_plan() {
+    let mut survey = with_images(true, &[]);
+    survey.hosts[0].containers.push(json!({ "Name": "/app", "State": { "Running": true } }));
+    assert!(plan(&survey).remarks.refusals.is_empty());
+    survey.hosts[0].unreadable.insert("app".into(), "its image is gone".into());
+    let refusals = plan(&survey).remarks.refusals.join("\n");
+    assert!(refusals.contains("container app on host0") && refusals.contains("its image is gone"), "{refusals}");
+}
+
+#[test]
+fn a_task_whose_image_is_gone_stops_the_plan_unless_its_name_has_another() {
+    let mut survey = swarm(&[0]);
+    survey.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "db".into();
+    survey.hosts[0].containers[0]["Image"] = "id of the old one".into();
+    let refusals = plan(&survey).remarks.refusals.join("\n");
+    assert!(refusals.contains("service db on host0") && refusals.contains("`docker pull db`"), "{refusals}");
+    survey.hosts[0].images.push(json!({ "Id": "id of the new one", "RepoTags": ["db:latest"] }));
+    assert_eq!(plan(&survey).remarks.refusals, [""; 0]);
+}
+
+#[test]
+fn the_finish_names_a_store_of_containerd_outside_dockerds_data_root() {
+    let mut survey = with_images(true, &[]);
+    assert_eq!(plan(&survey).hosts[0].how_to_free_room(), ["To free the room on host0, remove /docker/set-aside-*"]);
+    survey.hosts[0].containerd_root = Some("/var/lib/containerd".into());
+    assert!(plan(&survey).hosts[0].how_to_free_room()[1].contains("are in /var/lib/containerd"));
+}
+
+#[test]
+fn the_plan_says_when_containers_lose_selinux() {
+    let mut survey = with_images(false, &[]);
+    survey.hosts[0].info["SecurityOptions"] = json!(["name=seccomp,profile=builtin", "name=selinux"]);
+    assert!(plan(&survey).remarks.notes.concat().contains("On host0, Docker confines containers with SELinux"));
+}
+
 #[test]
 fn a_moved_volume_returns_only_if_its_home_is_known() {
     let plan = plan(&swarm(&[1]));

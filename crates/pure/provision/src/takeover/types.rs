@@ -32,6 +32,10 @@ pub struct HostSurvey {
     pub volumes: Vec<Value>,
     pub images: Vec<Value>,
     pub plugins: Vec<Value>,
+    /// The plain containers whose image or files are not whole in dockerd's data root, each with the reason.
+    pub unreadable: BTreeMap<String, String>,
+    /// See [`HostPlan::containerd_root`].
+    pub containerd_root: Option<String>,
     /// The local volumes that have files, with their bytes on disk if those were asked for.
     pub filled: BTreeMap<String, u64>,
     pub skep_root: String,
@@ -70,6 +74,8 @@ pub struct HostPlan {
     pub node_id: String,
     pub node_spec: Value,
     pub docker_root: String,
+    /// The folder of containerd's store, if dockerd has its images there and it is outside `docker_root`.
+    pub containerd_root: Option<String>,
     pub volumes: Vec<VolumePlan>,
     /// The names of each image, by its id.
     pub images: BTreeMap<String, Vec<String>>,
@@ -195,6 +201,20 @@ impl HostPlan {
 
     pub fn returning(&self, volume: &str) -> Place {
         Place::Returning { root: self.docker_root.clone(), volume: volume.to_owned() }
+    }
+
+    /// Returns the sentences that say how to get dockerd's room back, once its data is set aside. containerd's store is
+    /// not moved: containerd still runs, and may serve other programs.
+    pub fn how_to_free_room(&self) -> Vec<String> {
+        let Self { hostname, docker_root, .. } = self;
+        let mut sentences = vec![format!("To free the room on {hostname}, remove {docker_root}/set-aside-*")];
+        sentences.extend(self.containerd_root.iter().map(|root| {
+            format!(
+                "Docker's images on {hostname} are in {root}. If nothing else uses containerd there, run `systemctl \
+                 disable --now containerd`, and remove that folder too"
+            )
+        }));
+        sentences
     }
 
     /// The folders to copy into skep.

@@ -1,0 +1,90 @@
+//! Chooses the images that move, and refuses a takeover after which a container would have none.
+
+use serde_json::{Value, json};
+use skep_model::reference::Reference;
+
+use super::types::{HostPlan, HostSurvey, Survey};
+use super::volumes;
+use crate::host::Remarks;
+use crate::json::{items, name, text};
+
+fn names_in<'a>(image: &'a Value, key: &str) -> Vec<&'a str> {
+    items(&image[key]).iter().map(text).filter(|name| !name.starts_with("<none>")).collect()
+}
+
+fn image_of(service: &Value) -> &str {
+    text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+}
+
+/// Whether a service with the image `wanted` runs the image that has this name.
+fn means(wanted: &str, name: &str) -> bool {
+    let (Ok(wanted), Ok(name)) = (wanted.parse::<Reference>(), name.parse::<Reference>()) else { return false };
+    match (&wanted.digest, &name.digest) {
+        (None, None) => wanted.name() == name.name() && wanted.tag_or_latest() == name.tag_or_latest(),
+        (wanted, own) => wanted == own,
+    }
+}
+
+fn repository(name: &str) -> Option<String> {
+    name.parse::<Reference>().ok().map(|name| name.name())
+}
+
+fn has_containerds_store(host: &HostSurvey) -> bool {
+    items(&host.info["DriverStatus"]).contains(&json!(["driver-type", "io.containerd.snapshotter.v1"]))
+}
+
+/// Takes the images in use, and those with a tag that no registry is known to have. The other tags are listed.
+pub(super) fn choose(survey: &Survey, host: &HostSurvey, own: &mut HostPlan, remarks: &mut Remarks) {
+    let users = Vec::from_iter(
+        host.containers.iter().filter(|container| volumes::runs(container) || volumes::service_of(container).is_none()),
+    );
+    let is_named = |name: &&str| survey.services.iter().any(|service| means(image_of(service), name));
+    let mut staying = Vec::new();
+    for image in &host.images {
+        let (tags, mut digests) = (names_in(image, "RepoTags"), names_in(image, "RepoDigests"));
+        // That store gives a digest to every image. With it, skep would take a local build for a registry's.
+        if has_containerds_store(host) && !tags.is_empty() {
+            digests.retain(is_named);
+        }
+        let is_only_here = |tag: &&str| digests.iter().all(|digest| repository(digest) != repository(tag));
+        let is_used = users.iter().any(|container| container["Image"] == image["Id"]);
+        if is_used || tags.iter().any(is_only_here) || tags.iter().chain(&digests).any(is_named) {
+            own.bytes += image["Size"].as_u64().unwrap_or(0);
+            let names = tags.into_iter().chain(digests).map(str::to_owned);
+            own.images.insert(text(&image["Id"]).to_owned(), names.collect());
+        } else {
+            staying.extend(tags);
+        }
+    }
+    if !staying.is_empty() {
+        staying.sort_unstable();
+        let (hostname, staying) = (&own.hostname, staying.join(", "));
+        remarks.notes.push(format!("These unused images from registries stay behind on {hostname}: {staying}."));
+    }
+}
+
+/// A container runs on without its image, but skep cannot make it again. Call it once the containers are chosen.
+pub(super) fn refuse_lost(survey: &Survey, host: &HostSurvey, own: &HostPlan, remarks: &mut Remarks) {
+    let hostname = &own.hostname;
+    for (container, reason) in host.unreadable.iter().filter(|(container, _)| own.containers.contains(container)) {
+        remarks.refusals.push(format!(
+            "container {container} on {hostname}: skep could not make it again, because {reason}. Replace it, as \
+             `docker compose up -d --force-recreate` does, or remove it. `docker export` saves its files"
+        ));
+    }
+    for service in &survey.services {
+        let has_lost_it = |container: &Value| {
+            let is_its_task = volumes::runs(container) && volumes::service_of(container) == service["ID"].as_str();
+            let id = text(&container["Image"]);
+            is_its_task && !id.is_empty() && !own.images.contains_key(id)
+        };
+        let wanted = image_of(service);
+        if host.containers.iter().any(has_lost_it) && !own.images.values().flatten().any(|name| means(wanted, name)) {
+            remarks.refusals.push(format!(
+                "service {} on {hostname}: Docker no longer has the image of its task. Run `docker pull {wanted}` \
+                 there, or update the service",
+                name(service)
+            ));
+        }
+    }
+}
