@@ -126,6 +126,20 @@ fn exec_runs_beside_with_and_without_a_terminal() {
         top.lines().next().is_some_and(|h| h.contains("PID") && h.contains("CMD")) && top.contains("sleep 1000"),
         "{top}"
     );
+    // conformance: works | docker top with options of ps | -o with the usual columns, -ef, aux, --sort, threads and trees; others are refused
+    let words = |options: &str| {
+        let table = lab.docker(1, &format!("top box {options}")).ok();
+        Vec::from_iter(table.split_whitespace().filter(|word| word.parse::<u32>().is_err())).join(" ")
+    };
+    assert_eq!(words("-eo pid,comm"), "PID COMMAND sleep");
+    assert_eq!(words("axo user,pid,stat,tty,args --sort=-rss"), "USER PID STAT TT COMMAND root Ss ? sleep");
+    assert!(words("auxww").starts_with("USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND root "));
+    // Docker has them since 29.
+    if !lab.is_dockerd() && std::path::Path::new("/proc/self/ns/time").exists() {
+        let time = |pid: &str| lab.docker(1, &format!("exec box readlink /proc/{pid}/ns/time")).ok();
+        assert_eq!(time("1"), time("self"));
+        assert_ne!(time("1"), lab.on(1, &["readlink", "/proc/self/ns/time"]).ok());
+    }
     // conformance: works | docker stats --no-stream
     let stats = lab.docker_words(1, &["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}", "box"]).ok();
     assert_eq!(stats, "box 1");

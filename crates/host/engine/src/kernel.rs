@@ -1,4 +1,4 @@
-//! Check for the oldest kernel that containers run on, made before the daemon changes anything on the host.
+//! Checks of the kernel, such as that for the oldest one that containers run on. They change nothing on the host.
 
 use crate::error::{EngineError, Result};
 
@@ -12,6 +12,12 @@ pub fn check() -> Result<()> {
         Some(text) => Err(EngineError::Unavailable(text)),
         None => Ok(()),
     }
+}
+
+/// Makes one to find out. A kernel may lack them, and a sysctl or the runtime around this daemon may forbid them.
+pub(crate) fn has_time_namespaces() -> bool {
+    let flags = nix::sched::CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
+    skep_os::on_own_thread("time-probe", || nix::sched::unshare(flags).is_ok()).unwrap_or(false)
 }
 
 /// Depends on the system call, because vendors add calls to kernels without changing the version.

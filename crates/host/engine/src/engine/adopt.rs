@@ -70,9 +70,14 @@ impl Engine {
         .await?;
         let volumes = VolumeStore::open(&config.data_root, sink).await?;
         let (connection, known, reader) = Connection::open(&config).await?;
+        let features = crate::spec::HostFeatures {
+            time_namespace: !config.kernel_without.contains(skep_model::kernel::KernelFeature::TimeNamespace)
+                && crate::kernel::has_time_namespaces(),
+            ..crate::cgroup::detect(&config.cgroup_parent, &config.kernel_without)
+        };
         let engine = Self {
             inner: Arc::new(Inner {
-                features: crate::cgroup::detect(&config.cgroup_parent, &config.kernel_without),
+                features,
                 overlay,
                 filters: crate::seccomp::Filters::new(config.exec_root.join("seccomp")),
                 events,

@@ -127,6 +127,7 @@ impl Engine {
         let has = [
             (KernelFeature::OverlayVolatile, self.inner.overlay.is_volatile()),
             (KernelFeature::CgroupKill, self.inner.features.cgroup_kill),
+            (KernelFeature::TimeNamespace, self.inner.features.time_namespace),
         ];
         has.into_iter().filter(|(_, is_there)| !is_there).map(|(feature, _)| feature.name())
     }

@@ -33,6 +33,8 @@ pub(crate) struct HostFeatures {
     pub(crate) limits: BTreeSet<support::Limit>,
     /// True if a group can be killed through its `cgroup.kill`.
     pub(crate) cgroup_kill: bool,
+    /// True if containers can have time namespaces.
+    pub(crate) time_namespace: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,6 +178,10 @@ fn namespaces(input: &SpecInput<'_>) -> Value {
     }
     if private_cgroup(input) {
         list.push(json!({ "type": "cgroup" }));
+    }
+    // As in Docker 29, it has the host's clocks.
+    if input.features.time_namespace {
+        list.push(json!({ "type": "time" }));
     }
     Value::Array(list)
 }

@@ -116,3 +116,11 @@ fn an_invalid_device_rule_is_refused() {
         assert_eq!(said, format!("invalid device cgroup rule format: '{bad}'"));
     }
 }
+
+#[test]
+fn a_container_has_a_time_namespace_if_the_host_can_make_one() {
+    for is_possible in [false, true] {
+        let spec = check(|_, features| features.time_namespace = is_possible);
+        assert_eq!(spec["linux"]["namespaces"].as_array().unwrap().contains(&json!({ "type": "time" })), is_possible);
+    }
+}
