@@ -16,6 +16,7 @@ mod volumes;
 
 pub(crate) use self::columns::COLUMNS;
 pub(crate) use self::fields::FIELDS;
+pub(crate) use self::states::why_not_started;
 pub(crate) use self::status::add_status;
 pub(crate) use self::template::compile;
 pub(crate) use self::values::deadline;

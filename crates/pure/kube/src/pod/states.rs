@@ -113,6 +113,18 @@ impl<'a> Container<'a> {
     }
 }
 
+/// Says why the container at this position has never run. The words follow its name.
+pub(crate) fn why_not_started(task: &Task, position: usize) -> String {
+    let containers = Container::all(task);
+    let Some(container) = containers.get(position) else { return "is waiting to start".to_owned() };
+    let failure = container.report.last_end.as_ref().filter(|end| !end.cause.is_empty());
+    match (failure, container.wait(task)) {
+        (Some(end), _) => format!("failed to start: {}", end.cause),
+        (None, (reason, "")) => format!("is waiting to start: {reason}"),
+        (None, (reason, message)) => format!("is waiting to start: {reason}: {message}"),
+    }
+}
+
 /// A plain task has no reports, and a pod has none before it starts. The task's state then tells the container's.
 fn implied_report(task: &Task, role: ContainerRole) -> ContainerReport {
     let status = &task.status;

@@ -83,7 +83,8 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
     let report = task.container_reports().nth(position).map(|(_, report)| report);
     let container_id = container_id(task, position);
     let subject = format!("container {name:?} in pod {pod:?}");
-    let container_id = container_id.ok_or_else(|| Status::bad_request(format!("{subject} is waiting to start")))?;
+    let not_started = || Status::bad_request(format!("{subject} {}", crate::pod::why_not_started(task, position)));
+    let container_id = container_id.ok_or_else(not_started)?;
     let order = match target.subresource.as_str() {
         "log" => Order::Log(log_order(query, report, &subject, now)?),
         "exec" if query.all("command").is_empty() => return Err(Status::bad_request("you must specify a command")),
