@@ -32,6 +32,8 @@ struct Listed {
     repo_tags: Option<Vec<String>>,
     #[serde(default)]
     layers: Option<Vec<String>>,
+    #[serde(default)]
+    parent: Option<String>,
 }
 
 /// An image of the archive, from either kind of list.
@@ -41,6 +43,8 @@ struct Found {
     /// Names of the members, from the bottom up, each with the digest and size that the archive states.
     layers: Vec<(String, Option<(Digest, u64)>)>,
     manifest: Option<Vec<u8>>,
+    /// The image from which it was committed.
+    parent: Option<ImageId>,
 }
 
 /// Returns the reason why an image may not get a name.
@@ -80,6 +84,7 @@ impl ImageStore {
             found.iter().flat_map(|image| &image.names).try_for_each(check).map_err(ImageError::Unauthorized)?;
         }
         let mut proven = check.map(|_| BTreeSet::new());
+        let parents = Vec::from_iter(found.iter().map(|image| image.parent.clone()));
         let mut ids = Vec::new();
         for image in found {
             let outcome = self.load_one(&members, image, &mut proven, &progress).await;
@@ -88,6 +93,11 @@ impl ImageStore {
                 self.collect_garbage().await?;
             }
             ids.push(outcome?);
+        }
+        let links = ids.iter().zip(parents).filter_map(|(id, parent)| Some((id, parent?)));
+        let links = Vec::from_iter(links.filter(|(_, parent)| ids.contains(parent)));
+        if !links.is_empty() {
+            self.change(|state| links.iter().for_each(|(id, parent)| state.set_parent(id, parent))).await?;
         }
         Ok(ids)
     }
@@ -220,6 +230,7 @@ fn from_list(members: &Members, listed: Listed) -> Result<Found> {
         names,
         layers: listed.layers.unwrap_or_default().into_iter().map(|name| (name, None)).collect(),
         manifest: None,
+        parent: listed.parent.and_then(|id| id.parse().ok()),
     })
 }
 
@@ -246,6 +257,7 @@ fn from_parents(members: &Members, name: &str, top: &str) -> Result<Found> {
         names: vec![super::store::parse_reference(name)?],
         layers,
         manifest: None,
+        parent: None,
     })
 }
 
@@ -269,6 +281,7 @@ fn from_layout(members: &Members, platforms: &[Platform]) -> Result<Vec<Found>> 
             names: name.into_iter().collect(),
             layers: layers.collect(),
             manifest: None,
+            parent: None,
         };
         match found.iter_mut().find(|other| other.config == image.config) {
             Some(other) => other.names.extend(image.names),

@@ -32,13 +32,15 @@ impl ImageStore {
         for image in state.images() {
             let at = image.file.created_at();
             let mut summary = summary(&state, image);
-            let nameless = summary.repo_tags.is_empty();
             let matches = before.is_none_or(|t| at < t)
                 && since.is_none_or(|t| at > t)
                 && until.is_none_or(|t| at < t)
                 && filter.labels_match(&summary.labels)
-                && dangling.is_none_or(|wanted| wanted == nameless)
-                && (all || !nameless || state.children(&image.id).next().is_none());
+                && match dangling {
+                    Some(true) => state.is_dangling(&image.id),
+                    Some(false) => state.names_of(&image.id).next().is_some(),
+                    None => all || !state.is_intermediate(&image.id),
+                };
             if !matches {
                 continue;
             }
@@ -109,9 +111,11 @@ impl ImageStore {
             });
         }
         items.reverse();
-        if let Some(newest) = items.first_mut() {
-            newest.tags = summary(&self.state(), &image).repo_tags;
-            newest.id = Some(image.id);
+        let state = self.state();
+        let lineage = std::iter::successors(Some(&image), |child| state.image(child.kept.parent.as_ref()?));
+        for (item, image) in items.iter_mut().zip(lineage) {
+            item.tags = summary(&state, image).repo_tags;
+            item.id = Some(image.id.clone());
         }
         Ok(items)
     }
@@ -155,7 +159,8 @@ fn shown<'a>(names: impl Iterator<Item = &'a Reference>) -> (Vec<String>, Vec<St
     (familiar(tags), familiar(digests))
 }
 
-/// Same as distribution's `FamiliarMatch`: a pattern may match the name with or without its tag.
+/// A pattern may match the short or the full name, with or without its tag.
 fn matches_any(patterns: &[String], name: &Reference) -> bool {
-    patterns.iter().any(|pattern| glob(pattern, &name.familiar()) || glob(pattern, &name.familiar_name()))
+    let forms = [name.familiar(), name.familiar_name(), name.to_string(), name.name()];
+    patterns.iter().any(|pattern| forms.iter().any(|form| glob(pattern, form)))
 }

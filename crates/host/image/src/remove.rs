@@ -34,49 +34,68 @@ impl ImageStore {
         in_use: impl Fn(&ImageId) -> Vec<ContainerUse> + Send,
     ) -> Result<Vec<RemovedItem>> {
         let image = self.image(name_or_id)?;
-        let containers = in_use(&image.id);
         let mut items = Vec::new();
-        let names = self.names(&image.id);
         let hex = name_or_id.strip_prefix("sha256:").unwrap_or(name_or_id);
-        let by_id = image.id.hex().starts_with(hex) || format!("sha256:{hex}").parse::<Digest>().is_ok();
-        let mut quiet = false;
-        if by_id {
-            if is_single(&names) {
-                let guard = Guard { references: false, stopped: !options.force };
-                self.check(&image, &containers, guard).map_err(Refusal::into_error)?;
-                self.untag(&image, &names, &mut items).await?;
-            }
+        if image.id.hex().starts_with(hex) || format!("sha256:{hex}").parse::<Digest>().is_ok() {
+            self.remove_by_id(image, options, &in_use, &mut items).await?;
         } else {
-            if !options.force
-                && is_single(&names)
-                && let Some(container) = containers.first()
-            {
-                return Err(ImageError::Conflict(format!(
-                    "conflict: unable to remove repository reference {name_or_id:?} (must force) - container {} is using \
-                     its referenced image {}",
-                    short(&container.container_id),
-                    image.id.short()
-                )));
-            }
-            let reference = parse_reference(name_or_id)?;
-            let key = match &reference.digest {
-                Some(_) => Reference { tag: None, ..reference.clone() },
-                None => tag_key(&reference),
-            };
-            self.untag(&image, std::slice::from_ref(&key), &mut items).await?;
-            let left = self.names(&image.id);
-            let same_repository = |r: &&Reference| r.domain == key.domain && r.path == key.path;
-            if key.digest.is_none() && !left.iter().filter(same_repository).any(|r| r.digest.is_none()) {
-                let digests: Vec<Reference> = left.iter().filter(same_repository).cloned().collect();
-                self.untag(&image, &digests, &mut items).await?;
-            }
-            if !self.names(&image.id).is_empty() {
-                return Ok(items);
-            }
-            quiet = true;
+            self.remove_name(image, name_or_id, options, &in_use, &mut items).await?;
         }
-        self.delete(image, options, quiet, &in_use, &mut items).await?;
         Ok(items)
+    }
+
+    /// The image's only name goes with it. Several need force.
+    async fn remove_by_id(
+        &self,
+        image: Image,
+        options: RemoveOptions,
+        in_use: &(impl Fn(&ImageId) -> Vec<ContainerUse> + Send),
+        items: &mut Vec<RemovedItem>,
+    ) -> Result<()> {
+        let names = self.names(&image.id);
+        if is_single(&names) {
+            let guard = Guard { references: false, stopped: !options.force };
+            self.check(&image, &in_use(&image.id), guard)?;
+            self.untag(&image, &names, items).await?;
+        }
+        self.delete(image, options, false, in_use, items).await
+    }
+
+    /// Takes a name from an image. The last tag of a repository takes its digests along, and the last name the image.
+    async fn remove_name(
+        &self,
+        image: Image,
+        name: &str,
+        options: RemoveOptions,
+        in_use: &(impl Fn(&ImageId) -> Vec<ContainerUse> + Send),
+        items: &mut Vec<RemovedItem>,
+    ) -> Result<()> {
+        if !options.force
+            && is_single(&self.names(&image.id))
+            && let Some(container) = in_use(&image.id).first()
+        {
+            return Err(ImageError::Conflict(format!(
+                "conflict: unable to remove repository reference {name:?} (must force) - container {} is using its \
+                 referenced image {}",
+                short(&container.container_id),
+                image.id.short()
+            )));
+        }
+        let reference = parse_reference(name)?;
+        let key = match &reference.digest {
+            Some(_) => Reference { tag: None, ..reference.clone() },
+            None => tag_key(&reference),
+        };
+        self.untag(&image, std::slice::from_ref(&key), items).await?;
+        let mut of_repository = self.names(&image.id);
+        of_repository.retain(|name| name.domain == key.domain && name.path == key.path);
+        if key.digest.is_none() && of_repository.iter().all(|name| name.digest.is_some()) {
+            self.untag(&image, &of_repository, items).await?;
+        }
+        if self.names(&image.id).is_empty() {
+            self.delete(image, options, true, in_use, items).await?;
+        }
+        Ok(())
     }
 
     /// Deletes an image and its unnamed parents. With `quiet`, a name was already removed, so a conflict is no error,
@@ -94,11 +113,10 @@ impl ImageStore {
         while let Some(image) = next.take() {
             let guard = Guard { references: !force, stopped: !force };
             if let Err(refusal) = self.check(&image, &in_use(&image.id), guard) {
-                let dangling = self.names(&image.id).is_empty();
-                if quiet && (!dangling || refusal.used) {
+                if quiet {
                     break;
                 }
-                return Err(refusal.into_error());
+                return Err(refusal);
             }
             let names = self.names(&image.id);
             self.untag(&image, &names, items).await?;
@@ -131,28 +149,26 @@ impl ImageStore {
         Ok(())
     }
 
-    fn check(&self, image: &Image, containers: &[ContainerUse], guard: Guard) -> Result<(), Refusal> {
-        let refuse = |hard: bool, used: bool, why: String| {
-            let force = if hard { "cannot be forced" } else { "must be forced" };
-            let text = format!("conflict: unable to delete {} ({force}) - {why}", image.id.short());
-            Err(Refusal { used, text })
+    fn check(&self, image: &Image, containers: &[ContainerUse], guard: Guard) -> Result<()> {
+        let refuse = |force: &str, why: &str| {
+            Err(ImageError::Conflict(format!("conflict: unable to delete {} ({force}) - {why}", image.id.short())))
         };
         let state = self.state();
-        if state.children(&image.id).next().is_some() {
-            return refuse(true, false, "image has dependent child images".to_owned());
+        if state.has_children(&image.id) {
+            return refuse("cannot be forced", "image has dependent child images");
         }
         if let Some(container) = containers.iter().find(|c| c.running) {
             let id = short(&container.container_id);
-            return refuse(true, true, format!("image is being used by running container {id}"));
+            return refuse("cannot be forced", &format!("image is being used by running container {id}"));
         }
         if guard.references && state.names_of(&image.id).next().is_some() {
-            return refuse(false, false, "image is referenced in multiple repositories".to_owned());
+            return refuse("must be forced", "image is referenced in multiple repositories");
         }
         if guard.stopped
             && let Some(container) = containers.first()
         {
             let id = short(&container.container_id);
-            return refuse(false, true, format!("image is being used by stopped container {id}"));
+            return refuse("must be forced", &format!("image is being used by stopped container {id}"));
         }
         Ok(())
     }
@@ -171,9 +187,9 @@ impl ImageStore {
         let candidates: Vec<Image> = {
             let state = self.state();
             let unneeded = |image: &&Image| {
-                let nameless = state.names_of(&image.id).next().is_none();
-                (nameless || !dangling_only)
-                    && !(nameless && state.children(&image.id).next().is_some())
+                let is_meant =
+                    if dangling_only { state.is_dangling(&image.id) } else { !state.is_intermediate(&image.id) };
+                is_meant
                     && until.is_none_or(|t| image.file.created_at() < t)
                     && filter.labels_match(&image.file.config.labels)
             };
@@ -182,13 +198,7 @@ impl ImageStore {
         let before = self.inner.layers.total_bytes();
         let mut report = ImagePruneReport::default();
         for image in candidates {
-            if !in_use(&image.id).is_empty() || self.names(&image.id).iter().any(|name| self.is_builtin(name)) {
-                continue;
-            }
-            let names = self.names(&image.id);
-            self.untag(&image, &names, &mut report.items).await?;
-            let outcome = self.delete(image, RemoveOptions::default(), false, &in_use, &mut report.items).await;
-            match outcome {
+            match self.prune_one(image, &in_use, &mut report.items).await {
                 Err(ImageError::Conflict(why)) => tracing::debug!(why, "could not prune an image"),
                 outcome => outcome?,
             }
@@ -198,23 +208,34 @@ impl ImageStore {
         Ok(report)
     }
 
+    /// Removes one name after the other, as Docker does. So the image of a container keeps its last one.
+    async fn prune_one(
+        &self,
+        image: Image,
+        in_use: &(impl Fn(&ImageId) -> Vec<ContainerUse> + Send),
+        items: &mut Vec<RemovedItem>,
+    ) -> Result<()> {
+        let names = self.names(&image.id);
+        if names.iter().any(|name| self.is_builtin(name)) {
+            return Ok(());
+        }
+        if names.is_empty() {
+            return self.remove_by_id(image, RemoveOptions::default(), in_use, items).await;
+        }
+        for name in names {
+            // A digest may have gone with its tag.
+            if self.state().named(&name) == Some(&image.id) {
+                self.remove_name(image.clone(), &name.familiar(), RemoveOptions::default(), in_use, items).await?;
+            }
+        }
+        Ok(())
+    }
+
     fn emit_prune(&self, reclaimed_bytes: u64) {
         let attributes = std::collections::BTreeMap::from([("reclaimed".to_owned(), reclaimed_bytes.to_string())]);
         let kind = super::event::ObjectKind::Image;
         let event = super::event::ObjectEvent { kind, action: "prune", id: String::new(), attributes };
         (self.config().events)(event);
-    }
-}
-
-struct Refusal {
-    /// True if containers are the reason.
-    used: bool,
-    text: String,
-}
-
-impl Refusal {
-    fn into_error(self) -> ImageError {
-        ImageError::Conflict(self.text)
     }
 }
 

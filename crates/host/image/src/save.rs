@@ -24,6 +24,9 @@ pub(super) struct Listed {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Vec<String>,
+    /// The image from which it was committed, if the archive has that one, too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parent: Option<ImageId>,
 }
 
 impl Listed {
@@ -32,6 +35,7 @@ impl Listed {
             config: blob_name(&manifest.config.digest),
             repo_tags: (!names.is_empty()).then(|| names.iter().map(Reference::familiar).collect()),
             layers: manifest.layers.iter().map(|layer| blob_name(&layer.digest)).collect(),
+            parent: None,
         }
     }
 }
@@ -106,7 +110,9 @@ impl ImageStore {
             let config = Descriptor::new(OCI_CONFIG, config, raw.len() as u64);
             let manifest =
                 manifest::Manifest { schema_version: 2, media_type: Some(OCI_MANIFEST.to_owned()), config, layers };
-            listed.push(Listed::new(&manifest, references));
+            let parent =
+                image.kept.parent.clone().filter(|parent| images.iter().any(|(other, ..)| other.id == *parent));
+            listed.push(Listed { parent, ..Listed::new(&manifest, references) });
             let manifest = json(&manifest)?;
             let descriptor = Descriptor::new(OCI_MANIFEST, archive.blob(&manifest)?, manifest.len() as u64);
             manifests.extend(described(&descriptor, references));

@@ -154,6 +154,31 @@ impl State {
         self.images.values().filter(move |image| image.kept.parent.as_ref() == Some(id))
     }
 
+    /// Records that an image was committed from another, if their histories show it. So parents form no circle.
+    pub(super) fn set_parent(&mut self, id: &ImageId, parent: &ImageId) {
+        let Some(below) = self.images.get(parent).map(|image| image.file.clone()) else { return };
+        if let Some(image) = self.images.get_mut(id)
+            && image.file.history.split_last().is_some_and(|(_, earlier)| earlier == below.history)
+            && image.file.rootfs.diff_ids.starts_with(&below.rootfs.diff_ids)
+        {
+            image.kept.parent = Some(parent.clone());
+        }
+    }
+
+    pub(super) fn has_children(&self, id: &ImageId) -> bool {
+        self.children(id).next().is_some()
+    }
+
+    /// Whether an image has no tag and no other was committed from it. A name with a digest does not count.
+    pub(super) fn is_dangling(&self, id: &ImageId) -> bool {
+        self.names_of(id).all(|name| name.digest.is_some()) && !self.has_children(id)
+    }
+
+    /// Whether an image is only there as the parent of another.
+    pub(super) fn is_intermediate(&self, id: &ImageId) -> bool {
+        self.names_of(id).next().is_none() && self.has_children(id)
+    }
+
     /// A build records no parent, but its image begins with the layers of its base.
     pub(super) fn built_on(&self, id: &ImageId) -> impl Iterator<Item = &Image> {
         let base = self.images.get(id).map(|image| &image.file.rootfs.diff_ids).filter(|layers| !layers.is_empty());
@@ -202,7 +227,7 @@ impl State {
     pub(super) fn obtained(&self, image: &Image) -> Option<Timestamp> {
         // Earlier releases stored no time. They did not tell pulled images from loaded ones, but did mark fetched ones.
         let obtained = image.kept.obtained.or(image.kept.received.then_some(Timestamp::ZERO));
-        obtained.filter(|_| self.children(&image.id).next().is_none())
+        obtained.filter(|_| !self.has_children(&image.id))
     }
 
     /// Notes the pull of an image that may have been here before.
@@ -223,9 +248,11 @@ impl State {
         self.references.get(reference)
     }
 
-    /// Returns all names of an image, sorted.
+    /// Returns all names of an image, sorted by their full texts, as in Docker.
     pub(super) fn names_of<'a>(&'a self, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
-        self.references.iter().filter(move |(_, named)| *named == id).map(|(reference, _)| reference)
+        let mut names = Vec::from_iter(self.references.iter().filter(|(_, named)| *named == id).map(|(name, _)| name));
+        names.sort_by_cached_key(|name| name.to_string());
+        names.into_iter()
     }
 
     pub(super) fn tags_in<'a>(&'a self, repository: &'a Reference) -> impl Iterator<Item = &'a Reference> {

@@ -116,3 +116,74 @@ async fn prune_removes_unnamed_and_unused_images() {
     assert_eq!(fixture.store.prune(&all, &[], nobody).await.unwrap().items[0], RemovedItem::Untagged("a:1".into()));
     assert_eq!(fixture.on_disk(), (0, 0, 0));
 }
+
+/// Commits a container of `parent` that has changed nothing.
+async fn commit(fixture: &Fixture, parent: &ImageId, name: Option<&str>) -> ImageId {
+    let options = CommitOptions {
+        reference: name.map(str::to_owned),
+        parent: Some(parent.clone()),
+        upper_dir: fixture.dir.path().join("upper"),
+        ..CommitOptions::default()
+    };
+    fixture.store.commit(options).await.unwrap()
+}
+
+fn dangling(value: &str) -> Filters {
+    Filters::from([("dangling".to_owned(), vec![value.to_owned()])])
+}
+
+fn listed(fixture: &Fixture, filters: &Filters) -> Vec<ImageId> {
+    fixture.store.list(filters, true).unwrap().into_iter().map(|image| image.id).collect()
+}
+
+#[tokio::test]
+async fn a_parent_loses_its_last_name_without_an_error_and_goes_with_its_last_child() {
+    let fixture = Fixture::new().await;
+    let parent = fixture.import("a:1", &[("a", "1")], &[]).await;
+    let (first, second) = (commit(&fixture, &parent, Some("b:1")).await, commit(&fixture, &parent, None).await);
+    assert_eq!(fixture.store.remove("a:1", PLAIN, nobody).await.unwrap(), [RemovedItem::Untagged("a:1".into())]);
+    assert_eq!(listed(&fixture, &dangling("true")), std::slice::from_ref(&second), "a parent does not dangle");
+    let history = Vec::from_iter(fixture.store.history("b:1").unwrap().into_iter().map(|item| item.id));
+    assert_eq!(history, [Some(first), Some(parent.clone())]);
+    assert!(!fixture.store.remove("b:1", PLAIN, nobody).await.unwrap().contains(&RemovedItem::Deleted(parent.clone())));
+    assert!(fixture.store.remove(second.hex(), PLAIN, nobody).await.unwrap().contains(&RemovedItem::Deleted(parent)));
+}
+
+#[tokio::test]
+async fn an_archive_with_both_images_keeps_the_parent_of_a_commit() {
+    let fixture = Fixture::new().await;
+    let parent = fixture.import("a:1", &[("a", "1")], &[]).await;
+    commit(&fixture, &parent, Some("b:1")).await;
+    for (names, expected) in [(vec!["b:1".to_owned()], None), (vec!["b:1".to_owned(), "a:1".to_owned()], Some(parent))]
+    {
+        let (saved, other) = (collect(fixture.store.save(&names).await.unwrap()).await, Fixture::new().await);
+        lines(async |progress| other.store.load(body(saved), vec![], progress).await).await.0.unwrap();
+        assert_eq!(other.reopen().await.inspect("b:1").unwrap().summary.parent, expected);
+    }
+}
+
+/// A pull of a newer image leaves the old one so.
+#[tokio::test]
+async fn an_image_with_only_a_digest_dangles_and_is_pruned() {
+    let fixture = Fixture::new().await;
+    let old = fixture.import("a:1", &[("a", "1")], &[]).await;
+    fixture.store.adopt_name(&old, &format!("a@{}", Digest::of(b"manifest"))).await.unwrap();
+    let new = fixture.import("a:1", &[("a", "2")], &[]).await;
+    assert_eq!(listed(&fixture, &dangling("true")), std::slice::from_ref(&old));
+    fixture.store.prune(&Filters::new(), std::slice::from_ref(&old), nobody).await.unwrap();
+    fixture.store.prune(&Filters::new(), &[], by(false)).await.unwrap();
+    assert_eq!(fixture.store.inspect(old.as_str()).unwrap().summary.repo_digests.len(), 1, "it was kept or in use");
+    fixture.store.prune(&Filters::new(), &[], nobody).await.unwrap();
+    assert_eq!(listed(&fixture, &Filters::new()), [new]);
+}
+
+#[tokio::test]
+async fn prune_of_all_leaves_the_image_of_a_container_its_last_name() {
+    let fixture = Fixture::new().await;
+    fixture.import("a:1", &[("a", "1")], &[]).await;
+    fixture.store.tag("a:1", "a:2").await.unwrap();
+    let report = fixture.store.prune(&dangling("false"), &[], by(true)).await.unwrap();
+    assert_eq!(report.items, [RemovedItem::Untagged("a:1".into())]);
+    let by_full_name = Filters::from([("reference".to_owned(), vec!["docker.io/library/a:2".to_owned()])]);
+    assert_eq!(listed(&fixture, &by_full_name).len(), 1);
+}
