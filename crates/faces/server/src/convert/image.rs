@@ -1,5 +1,6 @@
 //! Conversion of images.
 
+use serde_json::{Value, json};
 use skep_api::ApiVersion;
 use skep_api::container::GraphDriver;
 use skep_api::image::{
@@ -50,10 +51,13 @@ pub(crate) fn inspect(details: &skep_image::ImageDetails, version: ApiVersion) -
         repo_digests: details.summary.repo_digests.clone(),
         parent: details.summary.parent.as_ref().map(ToString::to_string).unwrap_or_default(),
         comment: details.file.comment.clone(),
-        created: details.file.created.clone(),
+        created: match details.file.created.as_str() {
+            "" if version < ApiVersion::new(1, 44) => "0001-01-01T00:00:00Z".to_owned(),
+            created => created.to_owned(),
+        },
         docker_version: String::new(),
         author: details.file.author.clone(),
-        config: details.raw_config.clone(),
+        config: config(&details.raw_config, version),
         architecture: details.file.architecture.clone(),
         variant: details.file.variant.clone(),
         os: details.file.os.clone(),
@@ -67,6 +71,33 @@ pub(crate) fn inspect(details: &skep_image::ImageDetails, version: ApiVersion) -
         },
         metadata: Metadata { last_tag_time: details.last_tagged.unwrap_or_default().into() },
     }
+}
+
+/// Returns an image's `Config` with the members that this version of the API always has, and without those that it
+/// has dropped. Clients read them without a check.
+fn config(stored: &Value, version: ApiVersion) -> Value {
+    let of_images = json!({
+        "Cmd": null, "Entrypoint": null, "Env": null, "Labels": null, "OnBuild": null, "User": "", "Volumes": null,
+        "WorkingDir": "",
+    });
+    let of_containers = json!({
+        "AttachStderr": false, "AttachStdin": false, "AttachStdout": false, "Domainname": "", "Hostname": "", "Image": "",
+        "OpenStdin": false, "StdinOnce": false, "Tty": false,
+    });
+    let members = |object: &Value| object.as_object().cloned().unwrap_or_default();
+    let mut config = members(stored);
+    if version < ApiVersion::new(1, 50) {
+        config.extend(members(&of_containers));
+    } else {
+        config.retain(|name, _| of_containers.get(name).is_none());
+    }
+    config.retain(|name, _| !matches!(name.as_str(), "NetworkDisabled" | "MacAddress" | "StopTimeout"));
+    if version < ApiVersion::new(1, 52) {
+        for (name, unset) in members(&of_images) {
+            config.entry(name).or_insert(unset);
+        }
+    }
+    config.into()
 }
 
 pub(crate) fn history(item: &skep_image::HistoryItem) -> HistoryItem {
@@ -117,4 +148,18 @@ fn listed_time(image: &skep_image::ImageSummary) -> i64 {
         return std::fs::metadata("/proc/self/exe").map_or(0, |program| program.mtime());
     }
     image.created.0.div_euclid(1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_config_of_an_image_has_the_members_of_each_api_version() {
+        let stored = json!({ "Cmd": ["sh"], "Hostname": "c0ffee", "Tty": true, "StopTimeout": 5 });
+        let shown = |minor| config(&stored, ApiVersion::new(1, minor));
+        assert_eq!(shown(52), json!({ "Cmd": ["sh"] }));
+        assert_eq!((&shown(51)["Cmd"], shown(51).get("Labels")), (&json!(["sh"]), Some(&Value::Null)));
+        assert_eq!((shown(50).get("Tty"), shown(49).get("Tty")), (None, Some(&json!(false))));
+    }
 }

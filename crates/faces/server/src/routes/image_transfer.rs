@@ -15,9 +15,9 @@ use skep_api::image::ErrorLine;
 use skep_image::{
     ByteStream, CommitOptions, ImageError, ImportOptions, Progress, ProgressSender, PullOptions, RegistryAuth,
 };
-use skep_model::reference::is_digest;
 use tokio::sync::mpsc;
 
+use super::images::{check_platform, join_reference, platforms};
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson, registry_auth};
 use crate::route::{HOST_JSON_BYTES, Need, Route, get, post};
@@ -109,12 +109,11 @@ pub(crate) fn body_stream(body: Body) -> ByteStream {
     Box::pin(body.into_data_stream().map_err(io::Error::other))
 }
 
-/// Joins `repo` and `tag` of a request into a reference. The tag may be a digest.
-fn join_reference(repo: &str, tag: &str) -> String {
-    match tag {
-        "" => repo.to_owned(),
-        digest if is_digest(digest) => format!("{repo}@{digest}"),
-        tag => format!("{repo}:{tag}"),
+/// The name that an import or a commit gives its image.
+fn new_name(query: &Params) -> Result<Option<String>> {
+    match query.text("repo") {
+        "" => Ok(None),
+        repo => join_reference(repo, query.text("tag")).map(Some),
     }
 }
 
@@ -124,7 +123,7 @@ async fn create(State(state): State<ServerState>, query: Params, request: Reques
         return import(&state, &query, request).await;
     }
     let auth = registry_auth(request.headers());
-    let reference = join_reference(image, query.text("tag"));
+    let reference = join_reference(image.strip_suffix(':').unwrap_or(image), query.text("tag"))?;
     let parsed: skep_model::reference::Reference =
         reference.parse().map_err(|e: skep_model::reference::InvalidReference| ApiError::invalid(e.to_string()))?;
     let platform = Some(query.text("platform").to_owned()).filter(|p| !p.is_empty());
@@ -144,9 +143,8 @@ async fn import(state: &ServerState, query: &Params, request: Request) -> Result
     if query.text("fromSrc") != "-" {
         return Err(ApiError::unserved("importing from a URL (send the archive itself)"));
     }
-    let repo = query.text("repo");
     let options = ImportOptions {
-        reference: (!repo.is_empty()).then(|| join_reference(repo, query.text("tag"))),
+        reference: new_name(query)?,
         message: query.text("message").to_owned(),
         changes: query.all("changes").to_vec(),
         platform: Some(query.text("platform").to_owned()).filter(|p| !p.is_empty()),
@@ -163,8 +161,8 @@ async fn push(
     headers: HeaderMap,
 ) -> Result<Response> {
     let auth = registry_auth(&headers);
-    let reference = join_reference(&name, query.text("tag"));
-    super::images::check_platform(&state, &reference, &query)?;
+    let reference = join_reference(&name, query.text("tag"))?;
+    check_platform(&state, &reference, query.all("platform"))?;
     let images = state.images().clone();
     let (sender, lines) = channel();
     let transfer = async move { images.push(&reference, auth, sender).await };
@@ -182,7 +180,7 @@ async fn load(
     let images = state.images().clone();
     let input = body_stream(request.into_body());
     let (sender, mut lines) = channel();
-    let platforms = super::images::platforms(&query)?;
+    let platforms = platforms(query.all("platform"))?;
     let transfer = async move { images.load_checked(input, platforms, caller.name_check(), sender).await.map(|_| ()) };
     if !query.flag_or("quiet", true) {
         let running = Running { transfer: Some(Box::pin(transfer)), failed: None, lines };
@@ -209,7 +207,7 @@ async fn save(state: &ServerState, names: &[String]) -> Result<Response> {
 }
 
 async fn save_one(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
-    super::images::check_platform(&state, &name, &query)?;
+    check_platform(&state, &name, query.all("platform"))?;
     save(&state, &[name]).await
 }
 
@@ -218,18 +216,17 @@ async fn save_many(State(state): State<ServerState>, query: Params) -> Result<Re
     if names.is_empty() {
         return Err(ApiError::invalid("no image names given: names=NAME[&names=NAME...]"));
     }
-    names.iter().try_for_each(|name| super::images::check_platform(&state, name, &query))?;
+    names.iter().try_for_each(|name| check_platform(&state, name, query.all("platform")))?;
     save(&state, names).await
 }
 
 async fn commit(State(state): State<ServerState>, query: Params, RawJson(body): RawJson) -> Result<Response> {
     let record = state.engine().inspect(query.text("container"))?;
-    let repo = query.text("repo");
     let mut config = record.config.clone();
     let given: skep_model::container::ContainerConfig = skep_api::go_json::decode(&body)?;
     merge_config(&mut config, given);
     let options = CommitOptions {
-        reference: (!repo.is_empty()).then(|| join_reference(repo, query.text("tag"))),
+        reference: new_name(&query)?,
         parent: record.image_id.parse().ok(),
         upper_dir: record.graph.upper.clone(),
         container_id: record.id.to_string(),
@@ -283,17 +280,4 @@ async fn auth(State(state): State<ServerState>, RawJson(body): RawJson) -> Resul
         }
     })?;
     Ok(Json(serde_json::json!({ "Status": status, "IdentityToken": "" })))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tags_and_digests() {
-        let digest = format!("sha256:{}", "a".repeat(64));
-        assert_eq!(join_reference("busybox", "1"), "busybox:1");
-        assert_eq!(join_reference("busybox", ""), "busybox");
-        assert_eq!(join_reference("busybox", &digest), format!("busybox@{digest}"));
-    }
 }

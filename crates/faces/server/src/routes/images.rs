@@ -8,6 +8,7 @@ use skep_api::image::{PruneReport, Summary};
 use skep_api::{ApiVersion, ConvertError, Filters};
 use skep_engine::container::ListOptions;
 use skep_image::{ContainerUse, Filters as ImageFilters, ImageId, RemoveOptions};
+use skep_model::reference::is_digest;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
@@ -40,7 +41,11 @@ async fn list(
     query: Params,
 ) -> Result<Json<Vec<Summary>>> {
     let filters = query.filters()?;
-    filters.validate(&["dangling", "label", "label!", "before", "since", "reference", "until"])?;
+    // `manifests` and `identity` add to the images of a store that keeps several platforms. This one keeps one.
+    if query.flag("identity") && !query.flag("manifests") {
+        return Err(ApiError::invalid("conflicting options: identity requires manifests=1"));
+    }
+    filters.validate(&["dangling", "label", "before", "since", "reference", "until"])?;
     filters.flag("dangling")?;
     let mut filters = engine_filters(&filters);
     // Before API 1.25 a separate parameter filters by reference.
@@ -49,33 +54,45 @@ async fn list(
     }
     let mut images = state.images().list(&filters, query.flag("all"))?;
     images.retain(|image| !state.images().is_archive(&image.id));
-    Ok(Json(if version.minor >= 51 || query.flag("shared-size") {
-        with_usage(&state, &images, version)
-    } else {
-        images.iter().map(|image| convert::image::summary(image, -1, version)).collect()
-    }))
+    let wanted = Usage { containers: version.minor >= 51, shared_size: query.flag("shared-size") };
+    Ok(Json(with_usage(&state, &images, wanted, version)))
 }
 
 pub(crate) fn summaries(state: &ServerState, version: ApiVersion) -> Result<Vec<Summary>> {
-    Ok(with_usage(state, &state.images().list(&ImageFilters::new(), false)?, version))
+    let images = state.images().list(&ImageFilters::new(), false)?;
+    Ok(with_usage(state, &images, Usage { containers: true, shared_size: true }, version))
 }
 
-fn with_usage(state: &ServerState, images: &[skep_image::ImageSummary], version: ApiVersion) -> Vec<Summary> {
-    let shared = state.images().shared_bytes();
-    let containers = state.engine().list(ListOptions { all: true });
+/// The figures of a list that are computed. The others are -1.
+#[derive(Clone, Copy)]
+struct Usage {
+    containers: bool,
+    shared_size: bool,
+}
+
+fn with_usage(
+    state: &ServerState,
+    images: &[skep_image::ImageSummary],
+    wanted: Usage,
+    version: ApiVersion,
+) -> Vec<Summary> {
+    let shared = if wanted.shared_size { state.images().shared_bytes() } else { Default::default() };
+    let containers = wanted.containers.then(|| state.engine().list(ListOptions { all: true }));
     images
         .iter()
         .map(|image| {
-            let users = containers.iter().filter(|c| c.image_id == image.id.as_str()).count();
-            let shared_size = shared.get(&image.id).map_or(0, |bytes| bytes.cast_signed());
-            Summary { shared_size, ..convert::image::summary(image, i64::try_from(users).unwrap_or(i64::MAX), version) }
+            let users = containers.as_ref().map(|all| all.iter().filter(|c| c.image_id == image.id.as_str()).count());
+            let users = users.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
+            let shared_size = shared.get(&image.id).map_or(-1, |bytes| bytes.cast_signed());
+            Summary { shared_size, ..convert::image::summary(image, users, version) }
         })
         .collect()
 }
 
-/// Checks the parameters `platform`. A name stands for the image of one platform here, so it must be each of them.
-pub(super) fn check_platform(state: &ServerState, name: &str, query: &Params) -> Result<()> {
-    for asked in platforms(query)? {
+/// Checks the platforms that a request names. A name stands for the image of one platform here, so it must be each of
+/// them.
+pub(super) fn check_platform(state: &ServerState, name: &str, asked: &[String]) -> Result<()> {
+    for asked in platforms(asked)? {
         let asked = format!("{}/{}/{}", asked.os, asked.architecture, asked.variant);
         let image = state.images().image_config(name)?;
         skep_image::check_platform(name, &image, asked.trim_end_matches('/'))?;
@@ -83,12 +100,30 @@ pub(super) fn check_platform(state: &ServerState, name: &str, query: &Params) ->
     Ok(())
 }
 
-/// Parses the `platform` parameters, which are JSON.
-pub(super) fn platforms(query: &Params) -> Result<Vec<skep_image::Platform>> {
+/// Parses the values of `platform` or `platforms`, which are JSON.
+pub(super) fn platforms(texts: &[String]) -> Result<Vec<skep_image::Platform>> {
     let parse = |text: &String| {
-        serde_json::from_str(text).map_err(|error| ApiError::invalid(format!("failed to parse platform: {error}")))
+        let platform: skep_image::Platform = serde_json::from_str(text)
+            .map_err(|error| ApiError::invalid(format!("failed to parse platform: {error}")))?;
+        if platform.os.is_empty() || platform.architecture.is_empty() {
+            return Err(ApiError::invalid("both OS and Architecture must be provided"));
+        }
+        Ok(platform)
     };
-    query.all("platform").iter().filter(|text| !text.is_empty()).map(parse).collect()
+    texts.iter().filter(|text| !text.is_empty()).map(parse).collect()
+}
+
+/// Joins `repo` and `tag` of a request into a reference. The tag may be a digest, and replaces a tag in `repo`.
+pub(super) fn join_reference(repo: &str, tag: &str) -> Result<String> {
+    let (tagged, digest) = repo.split_at(repo.find('@').unwrap_or(repo.len()));
+    // A colon before a slash is that of a registry's port.
+    let name = tagged.rsplit_once(':').filter(|(_, rest)| !rest.contains('/')).map_or(tagged, |(name, _)| name);
+    match tag {
+        "" => Ok(repo.to_owned()),
+        _ if is_digest(tag) => Ok(format!("{name}@{tag}")),
+        _ if tag.contains('/') => Err(ApiError::invalid("invalid tag format")),
+        _ => Ok(format!("{name}:{tag}{digest}")),
+    }
 }
 
 async fn inspect(
@@ -97,12 +132,15 @@ async fn inspect(
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Response> {
-    check_platform(&state, &name, &query)?;
+    if query.flag("manifests") && !query.text("platform").is_empty() {
+        return Err(ApiError::invalid("conflicting options: manifests and platform options cannot both be set"));
+    }
+    check_platform(&state, &name, query.all("platform"))?;
     Ok(Json(convert::image::inspect(&state.images().inspect(&name)?, version)).into_response())
 }
 
 async fn history(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
-    check_platform(&state, &name, &query)?;
+    check_platform(&state, &name, query.all("platform"))?;
     let items = state.images().history(&name)?;
     Ok(Json(items.iter().map(convert::image::history).collect::<Vec<_>>()).into_response())
 }
@@ -117,7 +155,10 @@ async fn attestations(
     if version.minor < 55 {
         return Err(ApiError::not_found("page not found"));
     }
-    check_platform(&state, &name, &query)?;
+    if query.all("platform").len() > 1 {
+        return Err(ApiError::invalid("only one platform value is currently supported"));
+    }
+    check_platform(&state, &name, query.all("platform"))?;
     state.images().resolve(&name)?;
     Ok(Json([]))
 }
@@ -128,11 +169,10 @@ async fn tag(
     Path(name): Path<String>,
     query: Params,
 ) -> Result<StatusCode> {
-    let target = match (query.text("repo"), query.text("tag")) {
-        ("", _) => return Err(ApiError::invalid("invalid reference format")),
-        (repo, "") => repo.to_owned(),
-        (repo, tag) => format!("{repo}:{tag}"),
-    };
+    if query.text("repo").is_empty() {
+        return Err(ApiError::invalid("invalid reference format"));
+    }
+    let target = join_reference(query.text("repo"), query.text("tag"))?;
     caller.may_read(&name)?;
     caller.may_name(&target)?;
     state.images().tag(&name, &target).await?;
@@ -152,6 +192,7 @@ async fn remove(
     query: Params,
 ) -> Result<Response> {
     caller.may_name(&name)?;
+    check_platform(&state, &name, query.all("platforms"))?;
     let options = RemoveOptions { force: query.flag("force"), no_prune: query.flag("noprune") };
     let items = state.images().remove(&name, options, containers_using(&state)).await?;
     Ok(Json(items.iter().map(convert::image::removed).collect::<Vec<_>>()).into_response())
@@ -179,4 +220,26 @@ async fn distribution(
         name.parse().map_err(|e: skep_model::reference::InvalidReference| ConvertError::Invalid(e.to_string()))?;
     let found = state.node().resolve_image(&reference, registry_auth(&headers)).await?;
     Ok(Json(convert::image::distribution(&found)).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_or_digest_replaces_the_tag_in_a_repository() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        for (repo, tag, joined) in [
+            ("shop", "2", "shop:2"),
+            ("shop:1", "2", "shop:2"),
+            ("shop:1", "", "shop:1"),
+            ("host:5000/shop", "2", "host:5000/shop:2"),
+            ("host:5000/shop:1", "2", "host:5000/shop:2"),
+            ("shop:1", &digest, &format!("shop@{digest}")),
+            (&format!("shop@{digest}"), "2", &format!("shop:2@{digest}")),
+        ] {
+            assert_eq!(join_reference(repo, tag).unwrap(), joined);
+        }
+        assert!(join_reference("shop", "5000/other").is_err());
+    }
 }
