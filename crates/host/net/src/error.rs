@@ -57,6 +57,11 @@ pub enum NetError {
 }
 
 impl NetError {
+    /// The error for a fixed address that is in no subnet of its network.
+    pub fn outside_subnets(address: std::net::IpAddr) -> Self {
+        Self::Invalid(format!("invalid endpoint settings:\nno configured subnet contains IP address {address}"))
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuchNetwork(_)

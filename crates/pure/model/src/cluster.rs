@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::node::Role;
@@ -17,6 +18,16 @@ pub const DEFAULT_POOL: &str = "10.0.0.0/8";
 /// Prefix length of overlay subnets without `--default-addr-pool-mask-length`.
 pub const DEFAULT_SUBNET_SIZE: u8 = 24;
 
+/// Returns the pools of overlay subnets, and the default prefix length of such a subnet.
+pub fn address_pools(cluster: Option<&Cluster>) -> (Vec<Ipv4Net>, u8) {
+    match cluster {
+        Some(cluster) if !cluster.default_address_pools.is_empty() => {
+            (cluster.default_address_pools.clone(), cluster.subnet_size)
+        }
+        Some(_) | None => (DEFAULT_POOL.parse().into_iter().collect(), DEFAULT_SUBNET_SIZE),
+    }
+}
+
 /// The replicated cluster object. An initialised swarm has exactly one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -30,7 +41,7 @@ pub struct Cluster {
     #[serde(default)]
     pub unlock_key: Option<UnlockKey>,
     /// Pools that overlay subnets are cut from, `DefaultAddrPool`.
-    pub default_address_pools: Vec<ipnet::Ipv4Net>,
+    pub default_address_pools: Vec<Ipv4Net>,
     /// Prefix length of the subnets cut from the pools, `SubnetSize`.
     pub subnet_size: u8,
     /// UDP port of VXLAN traffic, `DataPathPort`.

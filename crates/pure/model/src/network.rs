@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::secret::SecretBytes;
@@ -53,7 +53,7 @@ pub struct NetworkSpec {
     pub internal: bool,
     pub ingress: bool,
     pub ipv6: bool,
-    /// The user's choice; `None` lets the allocator choose.
+    /// The user's choice; `None` lets the allocator choose. See [`SubnetChoice`].
     pub subnet: Option<Ipv4Net>,
     pub gateway: Option<Ipv4Addr>,
     pub ip_range: Option<Ipv4Net>,
@@ -67,6 +67,37 @@ pub struct NetworkSpec {
     /// `--ipam-opt`. They are stored and shown; the swarm's allocator reads none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ipam_options: BTreeMap<String, String>,
+}
+
+/// The meaning of the subnet in a spec. One that begins with `0.0.0.0` or `::` gives only a size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubnetChoice<Net> {
+    /// Any free subnet of the default size.
+    Any,
+    /// Any free subnet with this prefix length.
+    OfSize(u8),
+    Exactly(Net),
+}
+
+impl<Net: Copy + PartialEq + Into<IpNet>> SubnetChoice<Net> {
+    pub fn of(asked: Option<Net>) -> Self {
+        let Some(asked) = asked else { return Self::Any };
+        let subnet: IpNet = asked.into();
+        match subnet.prefix_len() {
+            _ if !subnet.addr().is_unspecified() => Self::Exactly(asked),
+            0 => Self::Any,
+            size => Self::OfSize(size),
+        }
+    }
+
+    /// Whether a network with this subnet in its spec is what was asked for.
+    pub fn accepts(self, subnet: Option<Net>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::OfSize(size) => subnet.is_some_and(|subnet| subnet.into().prefix_len() == size),
+            Self::Exactly(asked) => subnet == Some(asked),
+        }
+    }
 }
 
 /// The IPv6 subnet a user chose for a network.
@@ -294,6 +325,26 @@ pub fn unique_local_subnet(id: &NetworkId) -> Ipv6Net {
     Ipv6Net::new_assert(address, 64)
 }
 
+/// Returns the IPv6 subnet of a network: the one that its user chose, or its [`unique_local_subnet`] in the chosen size.
+///
+/// # Errors
+///
+/// The size leaves no room for the random bits.
+pub fn subnet6(id: &NetworkId, pool: Option<&Ipv6Pool>) -> Result<Ipv6Net, String> {
+    const SHORTEST_PREFIX: u8 = 48;
+    match SubnetChoice::of(pool.map(|pool| pool.subnet)) {
+        SubnetChoice::Any => Ok(unique_local_subnet(id)),
+        SubnetChoice::OfSize(size @ SHORTEST_PREFIX..) => Ok(Ipv6Net::new_assert(unique_local_subnet(id).addr(), size)),
+        SubnetChoice::OfSize(size) => Err(no_pool_for(size)),
+        SubnetChoice::Exactly(subnet) => Ok(subnet.trunc()),
+    }
+}
+
+/// The error for a subnet by size that is larger than every pool.
+pub fn no_pool_for(size: u8) -> String {
+    format!("invalid address pool: no default pool is as large as a /{size}; ask for a smaller subnet, or name one")
+}
+
 /// Default IPv6 gateway: the first address after the subnet's own.
 pub fn first_host6(subnet: Ipv6Net) -> Ipv6Addr {
     let first = u128::from(subnet.network()).saturating_add(1);
@@ -359,5 +410,22 @@ mod tests {
         assert_ne!(of("abc"), of("abd"));
         assert!("fd00::/8".parse::<Ipv6Net>().unwrap().contains(&of("abc")) && of("abc").prefix_len() == 64);
         assert_eq!(first_host6("fd00::/64".parse().unwrap()).to_string(), "fd00::1");
+    }
+
+    #[test]
+    fn an_unspecified_subnet_gives_only_a_size() {
+        let net = |text: &str| text.parse::<Ipv4Net>().ok();
+        assert_eq!(SubnetChoice::of(net("0.0.0.0/0")), SubnetChoice::Any);
+        let by_size = SubnetChoice::of(net("0.0.0.0/26"));
+        assert!(by_size.accepts(net("0.0.0.0/26")) && by_size.accepts(net("10.0.1.64/26")));
+        assert!(!by_size.accepts(net("10.0.1.0/24")) && !by_size.accepts(None));
+
+        let id = "n".parse().unwrap();
+        let six = |text: &str| {
+            let pool = Ipv6Pool { subnet: text.parse().unwrap(), ..network().spec.pool6.unwrap() };
+            subnet6(&id, Some(&pool)).map(|subnet| subnet.to_string())
+        };
+        assert_eq!(six("::/96"), Ok(format!("{}/96", unique_local_subnet(&id).addr())));
+        assert_eq!(six("::/40"), Err(no_pool_for(40)));
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use skep_model::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, first_host6, unique_local_subnet};
+use skep_model::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, SubnetChoice, first_host6, subnet6};
 use skep_model::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
 use skep_model::text::parse_go_bool;
 use skep_model::{ContainerId, NetworkId, Timestamp};
@@ -313,11 +313,14 @@ impl Networks {
 
     fn subnet(&self, spec: &LocalNetworkSpec, reachable: &[ReachableSubnet]) -> Result<Ipv4Net> {
         let taken: Vec<Ipv4Net> = self.by_id.values().filter_map(|stored| stored.network.subnet).collect();
-        if let Some(subnet) = spec.subnet {
-            let overlaps = taken.iter().any(|other| pool::overlap(subnet, *other));
-            return if overlaps { Err(NetError::PoolOverlaps) } else { Ok(subnet.trunc()) };
+        match SubnetChoice::of(spec.subnet) {
+            SubnetChoice::Exactly(subnet) if taken.iter().any(|other| pool::overlap(subnet, *other)) => {
+                Err(NetError::PoolOverlaps)
+            }
+            SubnetChoice::Exactly(subnet) => Ok(subnet.trunc()),
+            SubnetChoice::OfSize(size) => pool::choose(&pool::cut_into(&self.pools, size)?, &taken, reachable),
+            SubnetChoice::Any => pool::choose(&self.pools, &taken, reachable),
         }
-        pool::choose(&self.pools, &taken, reachable)
     }
 
     /// Whether the pools have a subnet that hides nothing the host reaches.
@@ -328,7 +331,7 @@ impl Networks {
     /// Gateway of a new network's IPv6 subnet, with its prefix length.
     fn gateway6(&self, spec: &LocalNetworkSpec, id: &NetworkId) -> Result<Ipv6Net> {
         let pool = spec.pool6.as_ref();
-        let subnet = pool.map_or_else(|| unique_local_subnet(id), |pool| pool.subnet.trunc());
+        let subnet = subnet6(id, pool).map_err(NetError::Invalid)?;
         let mut taken = self.by_id.values().filter_map(|stored| stored.network.gateway6);
         if taken.any(|other| other.contains(&subnet) || subnet.contains(&other.trunc())) {
             return Err(NetError::PoolOverlaps);
@@ -520,5 +523,13 @@ mod tests {
         assert_eq!(networks.assign(&id(2), None).unwrap(), "172.18.0.3/16".parse().unwrap());
         networks.disconnect(&container, &id(2));
         assert!(networks.check_removal(networks.get(&id(2)).unwrap()).is_ok());
+    }
+
+    #[test]
+    fn a_subnet_that_gives_only_a_size_is_taken_from_the_pools() {
+        let sized = |subnet: &str| LocalNetworkSpec { subnet: subnet.parse().ok(), ..spec("small") };
+        let planned = two().plan(sized("0.0.0.0/24"), "ab".repeat(32).parse().unwrap(), Timestamp::ZERO, &[]).unwrap();
+        assert_eq!(planned.gateway_net(), "172.19.0.1/24".parse().ok());
+        assert_eq!(refusal(&two(), sized("0.0.0.0/12")), skep_model::network::no_pool_for(12));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
+use skep_model::network::no_pool_for;
 use skep_model::sandbox::{LocalNetwork, LocalNetworkSpec};
 
 use crate::config::AddressPool;
@@ -21,6 +22,13 @@ pub(super) fn default_pools() -> Vec<AddressPool> {
         pool(172, 28, 14, 16),
         pool(192, 168, 16, 20),
     ]
+}
+
+/// Returns the pools that hold a subnet of this prefix length, with it as their size.
+pub(super) fn cut_into(pools: &[AddressPool], size: u8) -> Result<Vec<AddressPool>> {
+    let large_enough = pools.iter().filter(|pool| pool.base.prefix_len() <= size);
+    let cut = Vec::from_iter(large_enough.map(|pool| AddressPool { base: pool.base, size }));
+    if cut.is_empty() { Err(NetError::Invalid(no_pool_for(size))) } else { Ok(cut) }
 }
 
 /// True if the subnets have an address in common.
@@ -84,9 +92,7 @@ pub(super) fn assign(network: &LocalNetwork, asked: Option<Ipv4Addr>) -> Result<
     let with_prefix = |address| Ipv4Net::new_assert(address, subnet.prefix_len());
     if let Some(address) = asked {
         if !subnet.contains(&address) {
-            return Err(NetError::Invalid(format!(
-                "invalid endpoint settings:\nno configured subnet contains IP address {address}"
-            )));
+            return Err(NetError::outside_subnets(address.into()));
         }
         return if free(&address) { Ok(with_prefix(address)) } else { Err(NetError::AddressInUse) };
     }
@@ -101,9 +107,7 @@ pub(super) fn assign(network: &LocalNetwork, asked: Option<Ipv4Addr>) -> Result<
 
 /// Returns the requested IPv6 address, or the lowest free one; `None` on a network without IPv6.
 pub(super) fn assign6(network: &LocalNetwork, asked: Option<Ipv6Addr>) -> Result<Option<Ipv6Net>> {
-    let outside = |address| {
-        NetError::Invalid(format!("invalid endpoint settings:\nno configured subnet contains IP address {address}"))
-    };
+    let outside = |address: Ipv6Addr| NetError::outside_subnets(address.into());
     let Some(gateway) = network.gateway6 else { return asked.map_or(Ok(None), |address| Err(outside(address))) };
     let subnet = gateway.trunc();
     let pool = network.spec.pool6.as_ref();

@@ -1,10 +1,14 @@
 //! Creates and removes networks of the swarm: overlays, and networks that each node makes for itself.
 
+use skep_model::cluster::address_pools;
 use skep_model::error::RpcCode;
-use skep_model::network::{DualStack, IPV6_MTU, MTU_OPTION, NETWORK_KEY_BYTES, Network, NetworkKeys, NetworkSpec};
+use skep_model::network::{
+    DualStack, IPV6_MTU, MTU_OPTION, NETWORK_KEY_BYTES, Network, NetworkKeys, NetworkSpec, SubnetChoice, no_pool_for,
+    subnet6,
+};
 use skep_model::secret::SecretBytes;
 use skep_model::{ErrorKind, Labels, NetworkId, validate};
-use skep_store::{Change, Refused};
+use skep_store::{Batch, Change, Format, Refused, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -22,7 +26,25 @@ pub(crate) fn create(request: &Request<'_>, spec: &NetworkSpec, default_options:
     }
     let id = NetworkId::from_bits(request.facts.id);
     let network = new_network(request, id.clone(), spec, default_options)?;
-    Ok(request.admit(vec![Change::CreateNetwork(Box::new(network))]).creating(&id))
+    let admitted = request.admit(vec![Change::CreateNetwork(Box::new(network))]).creating(&id);
+    Ok(Admitted { batch: with_format(admitted.batch), ..admitted })
+}
+
+/// A leader of an older release would take a subnet that gives only a size for an address.
+pub(super) fn with_format(batch: Batch) -> Batch {
+    let is_by_size = |change: &Change| {
+        let Change::CreateNetwork(network) = change else { return false };
+        is_unspecified4(&network.spec) || is_unspecified6(&network.spec)
+    };
+    if batch.changes.iter().any(is_by_size) { batch.needing(Format::FOURTH) } else { batch }
+}
+
+fn is_unspecified4(spec: &NetworkSpec) -> bool {
+    spec.subnet.is_some_and(|subnet| subnet.addr().is_unspecified())
+}
+
+fn is_unspecified6(spec: &NetworkSpec) -> bool {
+    spec.pool6.as_ref().is_some_and(|pool| pool.subnet.addr().is_unspecified())
 }
 
 /// Validates a network that the caller may create. An encrypted one takes the random keys among the facts.
@@ -42,6 +64,7 @@ pub(super) fn new_network(
     }
     if !spec.is_node_local() {
         check_overlay(&spec)?;
+        check_sizes(request.view, &id, &spec)?;
     }
     if spec.ingress && spec.attachable {
         return Err(Denied::Invalid("ingress network cannot be attachable".into()));
@@ -74,6 +97,23 @@ fn check_overlay(spec: &NetworkSpec) -> Result<()> {
     }
     check_options(spec)?;
     if spec.ipv6 { check_ipv6(spec) } else { Ok(()) }
+}
+
+/// Rejects a subnet by size that the allocator could never give.
+fn check_sizes(view: &View, id: &NetworkId, spec: &NetworkSpec) -> Result<()> {
+    let has_addresses4 = spec.gateway.is_some() || spec.ip_range.is_some() || !spec.auxiliary.is_empty();
+    let has_addresses6 = spec.pool6.as_ref().is_some_and(|pool| pool.gateway.is_some() || !pool.auxiliary.is_empty());
+    if (is_unspecified4(spec) && has_addresses4) || (is_unspecified6(spec) && has_addresses6) {
+        let text = "a subnet that gives only a size takes no gateway, ip-range or auxiliary address: name the subnet";
+        return Err(Denied::Invalid(text.to_owned()));
+    }
+    let (pools, _) = address_pools(view.cluster().map(|cluster| &**cluster));
+    if let SubnetChoice::OfSize(size) = SubnetChoice::of(spec.subnet)
+        && pools.iter().all(|pool| pool.prefix_len() > size)
+    {
+        return Err(Denied::Invalid(no_pool_for(size)));
+    }
+    subnet6(id, spec.pool6.as_ref()).map(drop).map_err(Denied::Invalid)
 }
 
 /// Rejects driver options that hosts could not apply or would ignore.

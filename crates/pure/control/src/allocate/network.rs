@@ -8,9 +8,9 @@ use std::ops::RangeInclusive;
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::NetworkId;
 use skep_model::anywhere::HOSTS_VNI;
-use skep_model::cluster::{DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
+use skep_model::cluster::address_pools;
 use skep_model::network::{
-    DualStack, Network, NetworkAllocation, NetworkSpec, VNI_LAST, VNI_START, unique_local_subnet,
+    DualStack, Network, NetworkAllocation, NetworkSpec, SubnetChoice, VNI_LAST, VNI_START, subnet6,
 };
 use skep_model::node::Node;
 use skep_model::task_error::SUBNET_OVERLAPS;
@@ -75,15 +75,21 @@ pub(super) fn addresses(subnet: Ipv4Net) -> RangeInclusive<u32> {
 
 /// The error is the reason.
 fn allocate(view: &View, network: &Network, used: &Used) -> Result<NetworkAllocation, String> {
-    let subnet = match network.spec.subnet.map(|asked| asked.trunc()) {
-        Some(asked) => match taken(view, asked) {
+    let (mut pools, default_size) = address_pools(view.cluster().map(|cluster| &**cluster));
+    let subnet = match SubnetChoice::of(network.spec.subnet.map(|asked| asked.trunc())) {
+        SubnetChoice::Exactly(asked) => match taken(view, asked) {
             Some((other, name)) => {
                 return Err(format!("its subnet {asked} {SUBNET_OVERLAPS} {other} of network {name}"));
             }
-            None => asked,
+            None => Some(asked),
         },
-        None => free_subnet(view, &used.addresses).ok_or("no subnet is free in the swarm's default address pool")?,
+        SubnetChoice::OfSize(size) => {
+            pools.retain(|pool| pool.prefix_len() <= size);
+            free_subnet(view, &pools, size, &used.addresses)
+        }
+        SubnetChoice::Any => free_subnet(view, &pools, default_size, &used.addresses),
     };
+    let subnet = subnet.ok_or("no subnet is free in the swarm's default address pool")?;
     let has_use = |address: &Ipv4Addr| network.spec.auxiliary.values().any(|a| a == address);
     let gateway = network.spec.gateway.or_else(|| subnet.hosts().find(|address| !has_use(address)));
     let gateway = gateway.ok_or_else(|| format!("its subnet {subnet} has no address for a gateway"))?;
@@ -101,7 +107,7 @@ pub(super) fn obstacle(view: &View, network: &Network) -> Option<String> {
 /// gateway.
 fn gateway6(view: &View, network: &Network, subnet: Ipv4Net, gateway: Ipv4Addr) -> Result<Ipv6Net, String> {
     let pool = network.spec.pool6.as_ref();
-    let subnet6 = pool.map_or_else(|| unique_local_subnet(&network.id), |pool| pool.subnet.trunc());
+    let subnet6 = subnet6(&network.id, pool)?;
     let mut taken = allocated(view).filter_map(|(n, a)| Some((a.gateway6?, &n.spec.name)));
     if let Some((other, name)) = taken.find(|(other, _)| other.contains(&subnet6) || subnet6.contains(&other.trunc())) {
         return Err(format!("its subnet {subnet6} {SUBNET_OVERLAPS} {} of network {name}", other.trunc()));
@@ -143,18 +149,11 @@ fn taken(view: &View, subnet: Ipv4Net) -> Option<(Ipv4Net, &str)> {
 /// of this size, and nothing else is known.
 const AROUND_NODE: u8 = 16;
 
-fn free_subnet(view: &View, used: &Ranges) -> Option<Ipv4Net> {
+fn free_subnet(view: &View, pools: &[Ipv4Net], size: u8, used: &Ranges) -> Option<Ipv4Net> {
     // Without the first node's address, no subnet can be chosen safely.
     view.nodes().find(|n| n.status.address.is_some())?;
     let hosts: Vec<Ipv4Addr> = view.nodes().filter_map(|n| n.status.vtep()).collect();
-    let default: Vec<Ipv4Net> = DEFAULT_POOL.parse().into_iter().collect();
-    let (pools, size) = match view.cluster() {
-        Some(cluster) if !cluster.default_address_pools.is_empty() => {
-            (cluster.default_address_pools.clone(), cluster.subnet_size)
-        }
-        Some(_) | None => (default, DEFAULT_SUBNET_SIZE),
-    };
-    choose(&pools, size, used, &hosts)
+    choose(pools, size, used, &hosts)
 }
 
 /// First subnet of the pools that no network uses and that is outside the nodes' assumed private networks, or at least

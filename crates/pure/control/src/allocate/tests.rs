@@ -44,6 +44,16 @@ fn networks_get_the_next_free_subnet_and_vxlan_id() {
 }
 
 #[test]
+fn a_subnet_that_gives_only_a_size_is_taken_from_the_pool() {
+    let mut world = World::new(1);
+    let mut sized = |name: &str, asked: &str| network(&mut world, name, |s| s.subnet = subnet(asked)).unwrap().0;
+    assert_eq!(sized("a", "0.0.0.0/26"), "10.0.1.0/26 10.0.1.1");
+    assert_eq!(sized("b", "0.0.0.0/26"), "10.0.1.64/26 10.0.1.65");
+    assert_eq!(sized("c", "0.0.0.0/22"), "10.0.4.0/22 10.0.4.1");
+    assert_eq!(sized("d", "0.0.0.0/0"), "10.0.2.0/24 10.0.2.1");
+}
+
+#[test]
 fn a_network_gets_the_requested_vxlan_id_or_an_error() {
     let asks = |list: &str| {
         let list = list.to_owned();
@@ -120,6 +130,8 @@ fn a_network_with_ipv6_gets_a_gateway_in_both_subnets() {
     assert_eq!(six("c", Some("fd00:b::/64"), None), None, "it overlaps");
     let chosen = skep_model::network::unique_local_subnet(&"d".parse().unwrap());
     assert_eq!(six("d", None, None), Some(format!("{}1/64", chosen.addr())));
+    let chosen = skep_model::network::unique_local_subnet(&"e".parse().unwrap());
+    assert_eq!(six("e", Some("::/96"), None), Some(format!("{}1/96", chosen.addr())));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use skep_model::MAX_BATCH_BYTES;
 use skep_store::{Batch, Format, ObjectKey, View};
 
 use crate::admitted::{Admitted, Reply};
+use crate::kinds::networks;
 use crate::request::Request;
 
 /// Leaves room for the name of the request.
@@ -53,5 +54,5 @@ pub(super) fn first_batch(request: &Request<'_>, steps: Vec<Step>) -> Admitted {
         reply.revisions.extend(admitted.reply.revisions);
         reply.services.extend(admitted.reply.services);
     }
-    Admitted { batch, audit, reply }
+    Admitted { batch: networks::with_format(batch), audit, reply }
 }

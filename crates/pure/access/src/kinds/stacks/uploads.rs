@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::network::{ENCRYPTED_OPTION, NetworkSpec};
+use skep_model::network::{ENCRYPTED_OPTION, NetworkSpec, SubnetChoice};
 use skep_model::proxy::PURPOSE_LABEL;
 use skep_model::secret::VersionOrigin;
 use skep_model::{Labels, NetworkId, STACK_LABEL, validate};
@@ -139,9 +139,13 @@ impl<'a> Uploads<'a> {
         let has_same_options = driver_options.iter().all(|(key, value)| live.driver_options.get(key) == Some(value))
             && live.driver_options.keys().all(|key| driver_options.contains_key(key) || is_default(key));
         // A file that names no addresses accepts any. After a takeover the spec has those that Docker chose.
-        let has_same_addresses = (subnet.is_none() || *subnet == live.subnet)
+        let has_same_pool6 = match SubnetChoice::of(pool6.as_ref().map(|pool| pool.subnet)) {
+            SubnetChoice::Exactly(_) => *pool6 == live.pool6,
+            open => open.accepts(live.pool6.as_ref().map(|pool| pool.subnet)),
+        };
+        let has_same_addresses = SubnetChoice::of(*subnet).accepts(live.subnet)
             && (gateway.is_none() || *gateway == live.gateway)
-            && (pool6.is_none() || *pool6 == live.pool6)
+            && has_same_pool6
             && (ip_range, auxiliary) == (&live.ip_range, &live.auxiliary);
         let settings = [
             ("driver", (driver.is_empty() || *driver == live.driver) && *ingress == live.ingress),
