@@ -1,6 +1,5 @@
 //! Filters of the API (`{"label": ["a=b"]}`) and their shell patterns.
 
-use skep_model::time::parse_go_duration;
 use skep_model::{Labels, Timestamp};
 
 use super::Filters;
@@ -43,7 +42,8 @@ impl<'a> Filter<'a> {
 
     /// Same as [`Self::until`], but of several values the earliest counts.
     pub(crate) fn earliest_until(&self, now: Timestamp) -> Result<Option<Timestamp>, String> {
-        let parse = |text: &String| parse_instant(text, now).ok_or_else(|| format!("invalid filter 'until={text}'"));
+        let parse =
+            |text: &String| Timestamp::parse_moment(text, now).ok_or_else(|| format!("invalid filter 'until={text}'"));
         Ok(self.values("until").iter().map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().min())
     }
 
@@ -51,27 +51,12 @@ impl<'a> Filter<'a> {
     pub fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, String> {
         match self.values("until") {
             [] => Ok(None),
-            [text] => parse_instant(text, now).map(Some).ok_or_else(|| format!("invalid filter 'until={text}'")),
+            [text] => {
+                Timestamp::parse_moment(text, now).map(Some).ok_or_else(|| format!("invalid filter 'until={text}'"))
+            }
             _ => Err("more than one until filter specified".to_owned()),
         }
     }
-}
-
-/// Parses a timestamp, Unix seconds, or a duration before `now`.
-pub fn parse_instant(text: &str, now: Timestamp) -> Option<Timestamp> {
-    if let Ok(seconds) = text.parse::<f64>() {
-        #[expect(clippy::cast_possible_truncation, reason = "seconds of a date")]
-        return Some(Timestamp((seconds * 1e9) as i64));
-    }
-    if let Some(instant) = Timestamp::parse_rfc3339(text) {
-        return Some(instant);
-    }
-    if let Some(instant) =
-        Timestamp::parse_rfc3339(&format!("{text}T00:00:00Z")).or_else(|| Timestamp::parse_rfc3339(&format!("{text}Z")))
-    {
-        return Some(instant);
-    }
-    Some(Timestamp(now.0.saturating_sub(parse_go_duration(text)?)))
 }
 
 /// Same as Go's `path.Match`: `*` and `?` do not match a slash; `[a-z]` and `[^a-z]` are classes; `\` escapes.

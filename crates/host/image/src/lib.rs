@@ -77,7 +77,7 @@ pub use diff::{ChangeKind, FileChange, changes};
 pub use error::ImageError;
 pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
 pub use evict::Demand;
-pub use filter::{Filter, parse_instant};
+pub use filter::Filter;
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
 pub use load::NameCheck;
 pub use pack::{Subtree, is_incomplete};

@@ -207,7 +207,7 @@ fn host_config(task: &Task, context: &Context<'_>) -> Result<HostConfig, String>
         ..HostConfig::default()
     };
     if let Some(dns) = &spec.dns {
-        host.dns.clone_from(&dns.nameservers);
+        host.dns = dns.usable_nameservers();
         host.dns_search.clone_from(&dns.search);
         host.dns_options.clone_from(&dns.options);
     }

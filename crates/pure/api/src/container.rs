@@ -7,81 +7,13 @@ use serde_json::Value;
 use skep_model::Labels;
 use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
 
-use crate::network::{EndpointSettings, EndpointsConfig};
-use crate::{ConvertError, GoTime, go_json, is_default};
+use crate::network::EndpointSettings;
+use crate::{GoTime, is_default};
 
 mod human;
+mod requests;
 pub use human::{human_duration, status_text};
-
-/// Members of Docker's `HostConfig` that ours lacks, because the engine does not support them.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct UnservedHostConfig {
-    cpu_realtime_period: i64,
-    cpu_realtime_runtime: i64,
-    cpu_count: i64,
-    cpu_percent: i64,
-    #[serde(rename = "IOMaximumIOps")]
-    io_maximum_iops: u64,
-    #[serde(rename = "IOMaximumBandwidth")]
-    io_maximum_bandwidth: u64,
-}
-
-impl UnservedHostConfig {
-    fn check(&self) -> Result<(), ConvertError> {
-        if self.io_maximum_iops != 0 || self.io_maximum_bandwidth != 0 {
-            return ConvertError::invalid(
-                "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps",
-            );
-        }
-        let asked = [
-            (self.cpu_realtime_period != 0, "HostConfig.CpuRealtimePeriod (--cpu-rt-period)"),
-            (self.cpu_realtime_runtime != 0, "HostConfig.CpuRealtimeRuntime (--cpu-rt-runtime)"),
-            (self.cpu_count != 0, "HostConfig.CpuCount (--cpu-count)"),
-            (self.cpu_percent != 0, "HostConfig.CpuPercent (--cpu-percent)"),
-        ];
-        match asked.into_iter().find(|(asked, _)| *asked) {
-            Some((_, what)) => ConvertError::unserved(what),
-            None => Ok(()),
-        }
-    }
-}
-
-/// Body of `POST /containers/create`: a `ContainerConfig` with two more members.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct CreateBody {
-    pub config: ContainerConfig,
-    pub host_config: HostConfig,
-    pub endpoints: EndpointsConfig,
-}
-
-impl CreateBody {
-    pub fn decode(body: &[u8]) -> Result<Self, ConvertError> {
-        #[derive(Default, Deserialize)]
-        #[serde(default, rename_all = "PascalCase")]
-        struct Rest {
-            host_config: HostConfig,
-            networking_config: Networking,
-        }
-        #[derive(Default, Deserialize)]
-        #[serde(default, rename_all = "PascalCase")]
-        struct Networking {
-            endpoints_config: EndpointsConfig,
-        }
-        if body.iter().all(u8::is_ascii_whitespace) {
-            return ConvertError::invalid("invalid JSON: got EOF while reading request body");
-        }
-        #[derive(Default, Deserialize)]
-        #[serde(default, rename_all = "PascalCase")]
-        struct Unserved {
-            host_config: UnservedHostConfig,
-        }
-        let config = go_json::decode(body)?;
-        let rest: Rest = go_json::decode(body)?;
-        go_json::decode::<Unserved>(body)?.host_config.check()?;
-        Ok(Self { config, host_config: rest.host_config, endpoints: rest.networking_config.endpoints_config })
-    }
-}
+pub use requests::{CreateBody, UpdateBody};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -413,26 +345,6 @@ pub struct ExecProcess {
     pub user: String,
 }
 
-/// Body of `POST /containers/{id}/update`: resources and a restart policy in one object. Decoded twice, like the body
-/// of create.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct UpdateBody {
-    pub resources: HostConfig,
-    pub restart_policy: Option<skep_model::container::ContainerRestartPolicy>,
-}
-
-impl UpdateBody {
-    pub fn decode(body: &[u8]) -> Result<Self, ConvertError> {
-        #[derive(Default, Deserialize)]
-        #[serde(default, rename_all = "PascalCase")]
-        struct Rest {
-            restart_policy: Option<skep_model::container::ContainerRestartPolicy>,
-        }
-        go_json::decode::<UnservedHostConfig>(body)?.check()?;
-        Ok(Self { resources: go_json::decode(body)?, restart_policy: go_json::decode::<Rest>(body)?.restart_policy })
-    }
-}
-
 /// Response to `GET /containers/{id}/stats`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Stats {
@@ -539,46 +451,4 @@ pub struct PruneReport {
     pub containers_deleted: Option<Vec<String>>,
     #[serde(rename = "SpaceReclaimed")]
     pub space_reclaimed: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_request_of_docker_run_is_decoded() {
-        let body = br#"{"Hostname":"","Domainname":"","User":"","AttachStdin":false,"AttachStdout":true,"AttachStderr":true,"Tty":false,
-            "OpenStdin":false,"StdinOnce":false,"Env":null,"Cmd":["echo","hi"],"Image":"busybox","Volumes":{},"WorkingDir":"","Entrypoint":null,
-            "Labels":{"A":"b"},"HostConfig":{"Binds":["/tmp:/x:ro"],"ContainerIDFile":"","LogConfig":{"Type":"","Config":{}},
-            "NetworkMode":"default","PortBindings":{"80/tcp":[{"HostIp":"","HostPort":"8080"}]},"RestartPolicy":{"Name":"no","MaximumRetryCount":0},
-            "AutoRemove":true,"ConsoleSize":[24,80],"CapAdd":null,"Dns":null,"Memory":0,"MemorySwappiness":-1,"OomKillDisable":null,
-            "PidsLimit":0,"Ulimits":[],"MaskedPaths":null,"ReadonlyPaths":null},
-            "NetworkingConfig":{"EndpointsConfig":{"default":{"IPAMConfig":{},"Links":null,"Aliases":["w"],"MacAddress":""}}}}"#;
-        let got = CreateBody::decode(body).unwrap();
-        assert_eq!(got.config.cmd, Some(StringOrList(vec!["echo".into(), "hi".into()])));
-        assert_eq!(got.config.entrypoint, None);
-        assert!(got.host_config.auto_remove);
-        assert_eq!(got.host_config.console_size, [24, 80]);
-        let endpoint = got.endpoints["default"].clone().unwrap();
-        assert_eq!(endpoint.into_request("bridge".into()).unwrap().aliases, ["w"]);
-    }
-
-    #[test]
-    fn unsupported_options_are_refused_not_dropped() {
-        let windows = br#"{"Image":"a","HostConfig":{"CpuCount":1}}"#;
-        assert!(matches!(CreateBody::decode(windows), Err(ConvertError::Unserved(_))));
-        let cli = br#"{"Image":"a","HostConfig":{"DeviceRequests":null,"BlkioDeviceReadBps":[],"CpuCount":0,"IOMaximumIOps":0}}"#;
-        CreateBody::decode(cli).unwrap();
-        assert!(UpdateBody::decode(br#"{"CpuRealtimePeriod":1000}"#).is_err());
-    }
-
-    #[test]
-    fn a_command_may_be_one_string() {
-        let got =
-            CreateBody::decode(br#"{"image":"busybox","cmd":"date","hostconfig":{"binds":null,"privileged":true}}"#)
-                .unwrap();
-        assert_eq!(got.config.cmd, Some(StringOrList(vec!["date".into()])));
-        assert_eq!(got.config.image, "busybox");
-        assert!(got.host_config.privileged);
-    }
 }

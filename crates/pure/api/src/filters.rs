@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::Labels;
 use skep_model::text::parse_go_bool;
+use skep_model::{Labels, Timestamp};
 
 use crate::ConvertError;
 
@@ -77,11 +77,6 @@ impl Filters {
         self.0.get(key).is_none_or(|values| values.iter().any(|wanted| value.starts_with(wanted.as_str())))
     }
 
-    /// True if the key is not filtered on, or one of its values occurs in `value` (names).
-    pub fn substring(&self, key: &str, value: &str) -> bool {
-        self.0.get(key).is_none_or(|values| values.iter().any(|wanted| value.contains(wanted.as_str())))
-    }
-
     /// True if `labels` has every `k` or `k=v` among the key's values.
     pub fn labels(&self, key: &str, labels: &Labels) -> bool {
         self.get(key).all(|wanted| match wanted.split_once('=') {
@@ -90,13 +85,37 @@ impl Filters {
         })
     }
 
-    /// Value of a boolean filter such as `dangling=true`; `None` if it is absent.
+    /// Value of a boolean filter such as `dangling=true`; `None` if it is absent. Values that are no booleans are
+    /// ignored beside one that is, as in moby.
     pub fn flag(&self, key: &str) -> Result<Option<bool>, ConvertError> {
-        let mut values = self.get(key);
-        let Some(first) = values.next() else { return Ok(None) };
-        match (parse_go_bool(first), values.next()) {
-            (Some(on), None) => Ok(Some(on)),
+        let Some(first) = self.get(key).next() else { return Ok(None) };
+        let meanings = BTreeSet::from_iter(self.get(key).filter_map(parse_go_bool));
+        match meanings.len() {
+            1 => Ok(meanings.first().copied()),
             _ => ConvertError::invalid(format!("invalid filter '{key}={first}'")),
+        }
+    }
+
+    /// Puts the values of a key that names one of swarmkit's enumerations in lower case, and drops an empty one.
+    /// Refuses a value that `is_known` does not take.
+    pub fn fold_words(&mut self, key: &str, is_known: impl Fn(&str) -> bool) -> Result<(), ConvertError> {
+        let given = Vec::from_iter(self.0.remove(key).into_iter().flatten().filter(|word| !word.is_empty()));
+        for word in given {
+            let folded = word.to_ascii_lowercase();
+            if !is_known(&folded) {
+                return ConvertError::invalid(format!("Invalid {key} filter: '{word}'"));
+            }
+            self.0.entry(key.to_owned()).or_default().insert(folded);
+        }
+        Ok(())
+    }
+
+    /// The filter `until` of a prune. Every value is a limit, also `0`.
+    pub fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, ConvertError> {
+        match Vec::from_iter(self.get("until"))[..] {
+            [] => Ok(None),
+            [text] => crate::time::moment(text, now).map(Some),
+            _ => ConvertError::invalid("more than one until filter specified"),
         }
     }
 }
@@ -125,5 +144,31 @@ mod tests {
         assert!(f.exact("name", "anything"));
         assert_eq!(f.flag("dangling").unwrap(), Some(true));
         assert_eq!(f.validate(&["label", "id"]).unwrap_err().to_string(), "invalid filter 'dangling'");
+    }
+
+    #[test]
+    fn words_of_the_swarm_have_any_case_and_an_empty_one_filters_nothing() {
+        let folded = |values: &str| {
+            let mut filters = Filters::parse(&format!(r#"{{"role":[{values}]}}"#)).unwrap();
+            let known = filters.fold_words("role", |word| word == "manager");
+            known.map(|()| [filters.exact("role", "manager"), filters.exact("role", "worker")])
+        };
+        assert_eq!(folded(r#""Manager""#), Ok([true, false]));
+        assert_eq!(folded(r#""""#), Ok([true, true]));
+        assert_eq!(folded(r#""Boss""#), ConvertError::invalid("Invalid role filter: 'Boss'"));
+    }
+
+    #[test]
+    fn a_flag_may_be_repeated_but_not_contradicted() {
+        let flag = |values: &str| Filters::parse(&format!(r#"{{"a":[{values}]}}"#)).unwrap().flag("a").ok();
+        assert_eq!([r#""1","true""#, r#""1","0""#, r#""x""#].map(flag), [Some(Some(true)), None, None]);
+    }
+
+    #[test]
+    fn a_prune_until_the_beginning_of_time_has_a_limit() {
+        let until = |text: &str| Filters::parse(&format!(r#"{{"until":["{text}"]}}"#)).unwrap().until(Timestamp(9));
+        assert_eq!(until("0"), Ok(Some(Timestamp::ZERO)));
+        assert_eq!(until("2020-01-01T10:00"), Ok(Timestamp::parse_rfc3339("2020-01-01T10:00:00Z")));
+        assert!(until("").is_err());
     }
 }

@@ -117,6 +117,17 @@ impl<'de> Deserializer<'de> for Go {
         }
     }
 
+    /// An array of a fixed length drops further items, and has zeros for missing ones.
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        match self.0 {
+            Value::Array(mut items) => {
+                items.resize(length, Value::Null);
+                visitor.visit_seq(list(items))
+            }
+            value => Go(value).deserialize_any(visitor),
+        }
+    }
+
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Null => visitor.visit_map(object(Map::new())),
@@ -150,7 +161,7 @@ impl<'de> Deserializer<'de> for Go {
     }
 
     forward_to_deserialize_any! {
-        i128 u128 char bytes byte_buf unit unit_struct tuple tuple_struct identifier ignored_any
+        i128 u128 char bytes byte_buf unit unit_struct tuple_struct identifier ignored_any
     }
 }
 
@@ -235,5 +246,10 @@ mod tests {
         assert!(decode::<Outer>(br#"{"Inner":{"Count":"3"}}"#).is_err());
         assert!(decode::<Outer>(br#"{"ID":"x"} trailing"#).is_err());
         assert!(decode::<Outer>(br#"{"#).is_err());
+    }
+
+    #[test]
+    fn an_array_of_a_fixed_length_takes_a_list_of_any_length() {
+        assert_eq!(decode::<Vec<[u16; 2]>>(b"[[], [24], [24, 80, 1]]").unwrap(), [[0, 0], [24, 0], [24, 80]]);
     }
 }

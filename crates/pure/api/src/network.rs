@@ -16,6 +16,7 @@ use crate::{GoTime, ObjectVersion, is_default};
 mod create;
 mod endpoint;
 pub use create::CreateSpec;
+pub(crate) use endpoint::name_servers;
 pub use endpoint::{EndpointIpam, EndpointSettings, EndpointsConfig, mac_text, parse_mac};
 
 /// Item of the response to `GET /networks`, and the response of an inspection.
@@ -455,14 +456,13 @@ mod tests {
         let refused = |body: &str| go_json::decode::<CreateRequest>(body.as_bytes()).unwrap().into_spec().unwrap_err();
         assert!(matches!(refused(r#"{"Name":"a","Driver":"weave","Scope":"swarm"}"#), ConvertError::Unserved(_)));
         assert!(matches!(refused(r#"{"Driver":"overlay"}"#), ConvertError::Invalid(_)));
-        for (ipv6, config) in [
-            (false, r#"{"Subnet":"fd00::/64"}"#),
-            (true, r#"{"Subnet":"fd00::1/64"}"#),
-            (true, r#"{"Subnet":"fd00::/64","Gateway":"fd01::1"}"#),
-            (true, r#"{"Subnet":"fd00::/64","AuxiliaryAddresses":{"b":"fd01::1"}}"#),
-            (true, r#"{"IPRange":"fd00::/80"}"#),
+        for config in [
+            r#"{"Subnet":"fd00::1/64"}"#,
+            r#"{"Subnet":"fd00::/64","Gateway":"fd01::1"}"#,
+            r#"{"Subnet":"fd00::/64","AuxiliaryAddresses":{"b":"fd01::1"}}"#,
+            r#"{"IPRange":"fd00::/80"}"#,
         ] {
-            let body = format!(r#"{{"Name":"a","EnableIPv6":{ipv6},"IPAM":{{"Config":[{config}]}}}}"#);
+            let body = format!(r#"{{"Name":"a","EnableIPv6":true,"IPAM":{{"Config":[{config}]}}}}"#);
             assert!(matches!(refused(&body), ConvertError::Invalid(_)), "{body}");
         }
         assert!(matches!(
@@ -479,5 +479,13 @@ mod tests {
         assert_eq!(mac_text([2, 0x42, 0xac, 17, 0, 2]), "02:42:ac:11:00:02");
         assert_eq!(parse_mac("02:42:ac:11:00:02").unwrap(), [2, 0x42, 0xac, 17, 0, 2]);
         assert!(parse_mac("02:42").is_err());
+    }
+
+    #[test]
+    fn an_ipv6_subnet_on_a_network_without_ipv6_is_ignored_with_a_warning() {
+        let request: CreateRequest =
+            go_json::decode(br#"{"Name":"a","IPAM":{"Config":[{"Subnet":"fd00::/64"}]}}"#).unwrap();
+        assert!(request.warning().unwrap().contains("fd00::/64 has no effect"));
+        assert!(matches!(request.into_spec(), Ok(CreateSpec::Local(spec)) if !spec.ipv6 && spec.pool6.is_none()));
     }
 }

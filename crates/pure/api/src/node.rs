@@ -96,10 +96,10 @@ pub fn role_word(role: model::Role) -> &'static str {
 }
 
 pub fn role(text: &str) -> Result<model::Role, ConvertError> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "worker" => Ok(model::Role::Worker),
         "manager" => Ok(model::Role::Manager),
-        other => ConvertError::invalid(format!("invalid Role: {other:?}")),
+        _ => ConvertError::invalid(format!("invalid Role: {text:?}")),
     }
 }
 
@@ -113,11 +113,11 @@ pub fn availability_word(availability: model::Availability) -> &'static str {
 
 /// Empty text means `active`, as in `swarm init` and `join`.
 pub fn availability(text: &str) -> Result<model::Availability, ConvertError> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "" | "active" => Ok(model::Availability::Active),
         "pause" => Ok(model::Availability::Pause),
         "drain" => Ok(model::Availability::Drain),
-        other => ConvertError::invalid(format!("invalid Availability: {other:?}")),
+        _ => ConvertError::invalid(format!("invalid Availability: {text:?}")),
     }
 }
 

@@ -16,7 +16,7 @@ pub fn container(version: ApiVersion) -> Option<Conversion> {
     match version.minor {
         52.. => Some(trim_container),
         ..45 => Some(add_short_id_to_aliases),
-        _ => None,
+        _ => Some(drop_unreadable),
     }
 }
 
@@ -56,7 +56,25 @@ fn show_defaults(container: &mut Value) {
     }
 }
 
+/// Drops the ports and addresses that Docker's client since 29 cannot parse, and for which it would reject the whole
+/// response. An image can expose any text, and releases before 0.4.0 stored any in the other members.
+fn drop_unreadable(container: &mut Value) {
+    let is_port = |text: &str| text.split('/').next().is_some_and(|number| number.parse::<u16>().is_ok());
+    let has_address = |binding: &Value| {
+        binding["HostIp"].as_str().is_none_or(|text| text.is_empty() || text.parse::<std::net::IpAddr>().is_ok())
+    };
+    for pointer in ["/Config/ExposedPorts", "/HostConfig/PortBindings", "/NetworkSettings/Ports"] {
+        if let Some(ports) = container.pointer_mut(pointer) {
+            retain(ports, |port, bindings| is_port(port) && bindings.as_array().into_iter().flatten().all(has_address));
+        }
+    }
+    if let Some(servers) = container.pointer_mut("/HostConfig/Dns").and_then(Value::as_array_mut) {
+        servers.retain(|server| server.as_str().is_some_and(skep_model::dns::is_name_server));
+    }
+}
+
 fn trim_container(container: &mut Value) {
+    drop_unreadable(container);
     show_defaults(container);
     retain(&mut container["NetworkSettings"], |name, _| {
         matches!(name, "SandboxID" | "SandboxKey" | "Ports" | "Networks")
@@ -72,6 +90,7 @@ fn trim_image(image: &mut Value) {
 
 /// docker-compose 1 reconnects a container whose aliases lack its short id.
 fn add_short_id_to_aliases(container: &mut Value) {
+    drop_unreadable(container);
     let short = json!(container["Id"].as_str().and_then(|id| id.get(..12)));
     for endpoint in
         container["NetworkSettings"]["Networks"].as_object_mut().into_iter().flat_map(|all| all.values_mut())
@@ -145,4 +164,31 @@ pub fn network_status(ipam: &crate::network::Ipam, endpoints: usize) -> Value {
             json!({ "IPsInUse": reserved.len() + endpoints, "DynamicIPsAvailable": size.saturating_sub(taken as u64) });
     }
     json!({ "IPAM": { "Subnets": subnets } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inspected_container_has_only_ports_and_addresses_that_parse() {
+        let good = json!([{ "HostIp": "::1", "HostPort": "80" }]);
+        for minor in [41, 51, 55] {
+            let mut container = json!({
+                "Config": { "ExposedPorts": { "80/tcp": {}, "http": {}, "70000/tcp": {}, "9-1/udp": {} } },
+                "HostConfig": {
+                    "Dns": ["127.0.0.1:53", "10.0.0.53"],
+                    "PortBindings": { "80/tcp": good, "81/tcp": [{ "HostIp": "localhost" }] },
+                },
+                "NetworkSettings": { "Ports": { "80/tcp": good, "http/tcp": null }, "Networks": {} },
+            });
+            super::container(ApiVersion::new(1, minor)).unwrap()(&mut container);
+            let expected = json!({
+                "Config": { "ExposedPorts": { "80/tcp": {} } },
+                "HostConfig": { "Dns": ["10.0.0.53"], "PortBindings": { "80/tcp": good } },
+                "NetworkSettings": { "Ports": { "80/tcp": good }, "Networks": {} },
+            });
+            assert_eq!(container, expected, "1.{minor}");
+        }
+    }
 }

@@ -105,7 +105,8 @@ impl Task {
     }
 }
 
-/// Attachments to overlays, and to node-local networks with the address that the node reported.
+/// Attachments to overlays, and to node-local networks with the address that the node reported. Clients require a prefix
+/// length, which only the node knows, so that address is a /32.
 fn attachments<'a>(
     task: &model::Task,
     network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::network::Network>,
@@ -114,7 +115,7 @@ fn attachments<'a>(
     let named = task.spec.networks.iter().filter_map(|n| network(&n.target.parse().ok()?));
     let node_local = named.filter(|n| n.spec.is_node_local()).map(|n| {
         let address = task.status.addresses.get(&n.id);
-        (n, address.iter().map(ToString::to_string).collect())
+        (n, address.iter().map(|address| format!("{address}/32")).collect())
     });
     let all = overlays.chain(node_local);
     all.map(|(network, addresses)| NetworkAttachment { network: network.into(), addresses }).collect()
@@ -139,7 +140,7 @@ impl From<&model::TaskStatus> for TaskStatus {
 
 /// State named by a filter `desired-state=…`; `None` if tasks cannot have it as desired state.
 pub fn desired_state(text: &str) -> Option<model::TaskState> {
-    match text.to_ascii_lowercase().as_str() {
+    match text {
         "new" => Some(model::TaskState::New),
         "pending" => Some(model::TaskState::Pending),
         "assigned" => Some(model::TaskState::Assigned),
@@ -231,5 +232,12 @@ mod tests {
         assert_eq!(attachment["Addresses"], json!(["10.0.0.9/24"]));
         assert_eq!(attachment["Network"]["Spec"]["Name"], "ingress");
         assert_eq!(attachment["Network"]["IPAMOptions"]["Configs"][0]["Gateway"], "10.0.0.1");
+
+        let local = Network::new(net.clone(), NetworkSpec { driver: "macvlan".into(), ..Default::default() });
+        let joined = skep_model::service::NetworkAttachmentConfig { target: net.to_string(), ..Default::default() };
+        let spec = model::TaskSpec { networks: vec![joined], ..Default::default() };
+        let mut task = model::Task { spec: spec.into(), networks: Vec::new(), ..task };
+        task.status.addresses.insert(net, [192, 0, 2, 7].into());
+        assert_eq!(Task::from_model(&task, |_| Some(&local)).networks_attachments[0].addresses, ["192.0.2.7/32"]);
     }
 }

@@ -48,32 +48,22 @@ pub fn duration(nanos: i64, what: &str) -> Result<Duration, ConvertError> {
     })
 }
 
-/// Parses `since` and `until` of logs and events: Unix seconds with an optional fraction, RFC 3339, or a Go duration,
-/// which means that long before `now`. Empty text and `0` mean "not set".
+/// Parses `since` and `until` of logs and events. Empty text, `0` and Go's zero time mean "not set".
 pub fn parse_moment(text: &str, now: Timestamp) -> Result<Option<Timestamp>, ConvertError> {
     if text.is_empty() || text == "0" {
         return Ok(None);
     }
-    if let Some(t) = Timestamp::parse_rfc3339(text) {
-        return Ok(Some(t));
-    }
-    if let Some(t) = parse_unix(text) {
-        return Ok(Some(t));
-    }
-    if let Some(d) = parse_go_duration(text) {
-        return Ok(Some(Timestamp(now.0.saturating_sub(d))));
-    }
-    ConvertError::invalid(format!("failed to parse value as time or duration: {text:?}"))
+    let at = moment(text, now)?;
+    let is_go_zero = text.starts_with("0001-01-01") || text.split('.').next() == Some(GO_ZERO_SECONDS);
+    Ok(if is_go_zero { None } else { Some(at) })
 }
 
-fn parse_unix(text: &str) -> Option<Timestamp> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let secs: i64 = whole.parse().ok()?;
-    if !fraction.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    let nanos: i64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-    Some(Timestamp(secs.checked_mul(1_000_000_000)?.checked_add(nanos)?))
+/// Go's zero time in Unix seconds, as Docker's client sends it.
+const GO_ZERO_SECONDS: &str = "-62135596800";
+
+pub(crate) fn moment(text: &str, now: Timestamp) -> Result<Timestamp, ConvertError> {
+    Timestamp::parse_moment(text, now)
+        .ok_or_else(|| ConvertError::Invalid(format!("failed to parse value as time or duration: {text:?}")))
 }
 
 pub use skep_model::time::parse_go_duration;
@@ -100,6 +90,8 @@ mod tests {
         assert_eq!(at("1700000000.000000005"), Some(Timestamp(1_700_000_000_000_000_005)));
         assert_eq!(at("2017-07-14T02:40:00Z"), Some(Timestamp::from_secs(1_500_000_000)));
         assert_eq!(at("10m"), Some(Timestamp::from_secs(1_000_000 - 600)));
+        assert_eq!([at("0001-01-01T00:00:00Z"), at("-62135596800.000000000")], [None, None]);
+        assert_eq!(at("253402214400.000000000"), Some(Timestamp(i64::MAX)));
         assert!(parse_moment("yesterday", now).is_err());
     }
 

@@ -16,9 +16,10 @@ impl ApiVersion {
         Self { major, minor }
     }
 
-    /// Parses `1.51`.
+    /// Parses `1.51`, and `1.51.0`.
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
+        let minor = minor.strip_suffix(".0").unwrap_or(minor);
         let digits = |t: &str| (!t.is_empty() && t.bytes().all(|b| b.is_ascii_digit())).then(|| t.parse().ok())?;
         Some(Self::new(digits(major)?, digits(minor)?))
     }
@@ -68,6 +69,7 @@ mod tests {
     #[test]
     fn paths_with_and_without_a_version() {
         assert_eq!(split_path("/v1.43/info"), (Some(ApiVersion::new(1, 43)), "/info"));
+        assert_eq!(split_path("/v1.43.0/info"), split_path("/v1.43/info"));
         assert_eq!(split_path("/volumes"), (None, "/volumes"));
         assert_eq!(split_path("/version"), (None, "/version"));
         assert_eq!(split_path("/_ping"), (None, "/_ping"));

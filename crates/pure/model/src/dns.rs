@@ -6,6 +6,21 @@ use std::sync::Arc;
 
 use crate::shared_map::SharedMap;
 
+/// Whether `resolv.conf` and Docker's clients take this text as a name server: an IP address, of IPv6 also with a zone.
+pub fn is_name_server(text: &str) -> bool {
+    match text.split_once('%') {
+        Some((address, zone)) => {
+            address.parse::<Ipv6Addr>().is_ok() && !zone.is_empty() && !zone.contains(char::is_whitespace)
+        }
+        None => text.parse::<IpAddr>().is_ok(),
+    }
+}
+
+/// The error for a name server that is no address. `shown` is its text in quotes.
+pub fn invalid_name_server(shown: &str) -> String {
+    format!("the name server {shown} is not an IP address: give one such as 10.0.0.53, without a port")
+}
+
 /// A container's query. Names are in lower case, without the trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {

@@ -416,6 +416,13 @@ pub struct DnsConfig {
     pub options: Vec<String>,
 }
 
+impl DnsConfig {
+    /// The name servers that are addresses. Releases before 0.4.0 and Docker before 29 stored any text.
+    pub fn usable_nameservers(&self) -> Vec<String> {
+        self.nameservers.iter().filter(|server| crate::dns::is_name_server(server)).cloned().collect()
+    }
+}
+
 /// Default time between a task's stop signal and its kill (swarmkit `defaultStopGracePeriod`).
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 

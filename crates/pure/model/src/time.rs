@@ -53,6 +53,33 @@ impl Timestamp {
         let parsed: jiff::Timestamp = text.parse().ok()?;
         i64::try_from(parsed.as_nanosecond()).ok().map(Self)
     }
+
+    /// Parses a moment in a query or filter: Unix seconds, a date with any part of a time and a zone, or a duration
+    /// before `now`. Without a zone it is UTC. Before 1678 it is the earliest timestamp, and after 2262 the latest.
+    pub fn parse_moment(text: &str, now: Self) -> Option<Self> {
+        let ago = || Some(i128::from(now.0) - i128::from(parse_go_duration(text)?));
+        let nanos = unix_nanos(text).or_else(|| date_nanos(text)).or_else(ago)?;
+        Some(Self(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX })))
+    }
+}
+
+fn unix_nanos(text: &str) -> Option<i128> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let seconds: i64 = seconds.parse().ok()?;
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    Some(i128::from(seconds) * 1_000_000_000 + format!("{fraction:0<9.9}").parse::<i128>().ok()?)
+}
+
+fn date_nanos(text: &str) -> Option<i128> {
+    let (date, rest) = text.split_at_checked("2006-01-02".len())?;
+    let text = if rest.starts_with(['T', 't', ' ']) { text.to_owned() } else { format!("{date}T00{rest}") };
+    let pieces = jiff::fmt::temporal::Pieces::parse(&text).ok()?;
+    let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+    let on_wall_clock = pieces.date().to_datetime(pieces.time()?).duration_since(epoch);
+    let offset = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
+    Some(on_wall_clock.as_nanos() - i128::from(offset) * 1_000_000_000)
 }
 
 /// RFC 3339 in UTC with as many fraction digits as needed, as Go's `time.RFC3339Nano`. Zero prints as Go's zero time.
@@ -123,5 +150,34 @@ mod tests {
         assert_eq!(Timestamp::from_secs(1_500_000_000).to_string(), "2017-07-14T02:40:00Z");
         let t = Timestamp(1_795_183_200_123_456_789);
         assert_eq!(Timestamp::parse_rfc3339(&t.to_string()), Some(t));
+    }
+
+    #[test]
+    fn a_moment_may_have_every_form_that_docker_takes() {
+        let at = |text: &str| Timestamp::parse_moment(text, Timestamp::from_secs(3600)).map(|at| at.to_string());
+        for (text, expected) in [
+            ("1500000000.000000005", "2017-07-14T02:40:00.000000005Z"),
+            ("1500000000.1234567891", "2017-07-14T02:40:00.123456789Z"),
+            ("10m", "1970-01-01T00:50:00Z"),
+            ("2020-01-02", "2020-01-02T00:00:00Z"),
+            ("2020-01-02Z", "2020-01-02T00:00:00Z"),
+            ("2020-01-02-03:00", "2020-01-02T03:00:00Z"),
+            ("2020-01-02T10", "2020-01-02T10:00:00Z"),
+            ("2020-01-02T10:30", "2020-01-02T10:30:00Z"),
+            ("2020-01-02T10:30+02:00", "2020-01-02T08:30:00Z"),
+            ("2020-01-02T10:30:05.5", "2020-01-02T10:30:05.5Z"),
+        ] {
+            assert_eq!(at(text).as_deref(), Some(expected), "{text}");
+        }
+        for text in ["", "yesterday", "2020-13-01", "2020-01-02T25", "1.x", "2020-01-0ä"] {
+            assert_eq!(at(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_moment_out_of_range_is_the_earliest_or_the_latest() {
+        let at = |text: &str| Timestamp::parse_moment(text, Timestamp::ZERO).map(|at| at.0);
+        assert_eq!([at("0001-01-01T00:00:00Z"), at("-62135596800.000000000")], [Some(i64::MIN); 2]);
+        assert_eq!([at("9999-12-31"), at("253402214400")], [Some(i64::MAX); 2]);
     }
 }

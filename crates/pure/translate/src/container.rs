@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use skep_compose::Node;
 use skep_model::container::{HealthConfig, LOG_DRIVERS};
+use skep_model::dns::{invalid_name_server, is_name_server};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{ContainerSpec, DnsConfig, LogDriver};
 use skep_model::{Labels, labels};
@@ -14,6 +15,9 @@ use crate::values::{extra_hosts, given, int, scalar, string, string_map, strings
 
 pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>) -> Result<()> {
     let (node, spec) = (service.node, &mut service.wish.spec);
+    if let Some(server) = node.list("dns").iter().find(|server| !is_name_server(&scalar(server))) {
+        return Err(input.refuse(server, invalid_name_server(&server.shown())));
+    }
     let dns = DnsConfig {
         nameservers: strings(node, "dns"),
         search: strings(node, "dns_search"),

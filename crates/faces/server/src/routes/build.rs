@@ -109,7 +109,7 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<V
         for value in values {
             match name {
                 "until" | "unused-for" => {
-                    let until = skep_image::parse_instant(value, now());
+                    let until = skep_model::Timestamp::parse_moment(value, now());
                     prune.unused_for =
                         now().since(until.ok_or_else(|| ApiError::invalid(format!("invalid filter 'until={value}'")))?);
                 }

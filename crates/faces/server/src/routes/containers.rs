@@ -6,7 +6,6 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use regex::Regex;
 use skep_api::Filters;
 use skep_api::container::{CreateBody, CreateResponse, Inspect, PruneReport, Summary, UpdateBody};
 use skep_api::network::parse_mac;
@@ -20,6 +19,7 @@ use skep_os::clock::now;
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson};
+use crate::patterns::Patterns;
 use crate::route::{Forward, HOST_JSON_BYTES, Need, Route, delete, get, post};
 use crate::state::ServerState;
 
@@ -45,7 +45,7 @@ async fn create(
     query: Params,
     RawJson(body): RawJson,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
-    let mut body = CreateBody::decode(&body)?;
+    let mut body = CreateBody::decode(&body)?.completed(version)?;
     if body.config.image.is_empty() {
         return Err(ApiError::invalid("config cannot be empty in order to create a container"));
     }
@@ -75,10 +75,15 @@ async fn create(
         })
         .collect::<Result<Vec<EndpointRequest>>>()?;
     // Clients before API 1.44 send it for the container instead of its network.
-    if !body.config.mac_address.is_empty() {
-        if matches!(mode.as_str(), "host" | "none") || mode.starts_with("container:") {
+    let has_own_interface = !matches!(mode.as_str(), "host" | "none") && !mode.starts_with("container:");
+    if !body.config.mac_address.is_empty() && !has_own_interface {
+        if version < ApiVersion::new(1, 44) {
             return Err(ApiError::invalid("conflicting options: mac-address and the network mode"));
         }
+        body.config.mac_address.clear();
+        body.warnings.push(format!("MacAddress has no effect with the network mode {mode}"));
+    }
+    if !body.config.mac_address.is_empty() {
         let mac = Some(parse_mac(&body.config.mac_address)?);
         let network = resolve_network("default".to_owned(), &mode);
         match endpoints.iter_mut().find(|endpoint| endpoint.network == network) {
@@ -86,6 +91,7 @@ async fn create(
             None => endpoints.push(EndpointRequest { network, mac, ..EndpointRequest::default() }),
         }
     }
+    endpoints.iter().try_for_each(|endpoint| super::networks::check_addresses(&state, endpoint))?;
     let name = query.text("name").trim_start_matches('/');
     let request = CreateRequest {
         name: (!name.is_empty()).then(|| name.to_owned()),
@@ -97,7 +103,7 @@ async fn create(
     };
     let mut warnings = labels::warnings(Object::Container, &request.config.labels);
     let created = state.engine().create(request).await?;
-    warnings.extend(created.warnings);
+    warnings.extend(body.warnings.into_iter().chain(created.warnings));
     Ok((StatusCode::CREATED, Json(CreateResponse { id: created.id.to_string(), warnings })))
 }
 
@@ -146,6 +152,7 @@ async fn update(
     let ignored = body.resources.pids_limit.take_if(|_| version < ApiVersion::new(1, 40)).filter(|limit| *limit != 0);
     let request = UpdateRequest { host_config: body.resources, restart_policy: body.restart_policy };
     let mut warnings = state.engine().update(&id, request).await?;
+    warnings.extend(body.warnings);
     warnings.extend(ignored.map(|_| "PidsLimit was not changed: that needs API version 1.40 or later".to_owned()));
     Ok(Json(serde_json::json!({ "Warnings": warnings })))
 }
@@ -244,7 +251,7 @@ pub(crate) fn summaries(state: &ServerState, sizes: &[(String, (u64, u64))]) -> 
 /// Filters of `docker ps`, with names resolved once.
 struct Selection<'a> {
     filters: &'a Filters,
-    names: Vec<Regex>,
+    names: Patterns,
     before: Option<Timestamp>,
     since: Option<Timestamp>,
     ancestors: Option<BTreeSet<String>>,
@@ -286,16 +293,14 @@ impl<'a> Selection<'a> {
             .get("exited")
             .map(|code| code.parse().map_err(|_| ApiError::invalid(format!("invalid filter 'exited={code}'"))))
             .collect::<Result<_>>()?;
-        // As in Docker, a pattern that is invalid matches nothing.
-        let names = filters.get("name").filter_map(|name| Regex::new(name).ok()).collect();
+        let names = Patterns::of(filters, "name");
         Ok(Self { filters, names, before: created("before")?, since: created("since")?, ancestors, networks, exited })
     }
 
     fn has(&self, record: &Arc<ContainerRecord>) -> bool {
         let f = self.filters;
         let state = &record.state;
-        let names = !f.contains("name")
-            || self.names.iter().any(|name| name.is_match(&record.name) || name.is_match(&format!("/{}", record.name)));
+        let names = self.names.admit(&record.name) || self.names.admit(&format!("/{}", record.name));
         let health = state.health.as_ref().map_or("none", |h| h.status.as_str());
         let is_task = record.task.is_some();
         let unlabelled = f.get("label!").all(|l| match l.split_once('=') {
@@ -345,7 +350,7 @@ impl<'a> Selection<'a> {
                     let (range, kind) = text.split_once('/').unwrap_or((text, "tcp"));
                     let (low, high) = range.split_once('-').unwrap_or((range, range));
                     let (Ok(low), Ok(high)) = (low.parse::<u16>(), high.parse::<u16>()) else { return false };
-                    ports.iter().any(|p| p.kind == kind && (low..=high).contains(&number(p)))
+                    ports.iter().any(|p| p.kind.eq_ignore_ascii_case(kind) && (low..=high).contains(&number(p)))
                 })
         };
         wanted("publish", |p| p.public_port) && wanted("expose", |p| p.private_port)
@@ -355,10 +360,7 @@ impl<'a> Selection<'a> {
 async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<PruneReport>> {
     let filters = query.filters()?;
     filters.validate(&["label", "label!", "until"])?;
-    let until = match filters.get("until").next() {
-        Some(text) => skep_api::time::parse_moment(text, now())?,
-        None => None,
-    };
+    let until = filters.until(now())?;
     let selection = Selection::new(&state, &filters)?;
     let mut report = PruneReport::default();
     for record in state.engine().list(ListOptions { all: true }) {

@@ -70,6 +70,8 @@ where
     })
 }
 
+/// Older clients would take the event `create` of an image for that of a container.
+const IMAGE_CREATE_SINCE: ApiVersion = ApiVersion::new(1, 46);
 /// RFC 7464: a record separator before each event.
 const JSON_SEQUENCE: &str = "application/json-seq";
 const STREAM_TYPES: [&str; 3] = ["application/x-ndjson", "application/jsonl", JSON_SEQUENCE];
@@ -143,7 +145,8 @@ async fn events(
             (message.sentence, message.tone) = (sentence, Some(tone));
         }
         let separator: &[u8] = if content_type == JSON_SEQUENCE { b"\x1e" } else { b"" };
-        let shown = message.passes(&filters) && until.is_none_or(|until| message.time_nano <= until.0);
+        let is_too_new = version < IMAGE_CREATE_SINCE && message.kind == "image" && message.action == "create";
+        let shown = !is_too_new && message.passes(&filters) && until.is_none_or(|until| message.time_nano <= until.0);
         std::future::ready(shown.then(|| [separator, &line(&message)].concat().into()))
     });
     Ok(streamed(content_type, body, state.stop()))

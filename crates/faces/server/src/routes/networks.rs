@@ -1,6 +1,7 @@
 //! Networks: those of this host and the overlays of the swarm, in one list.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -14,7 +15,7 @@ use skep_api::version::ApiVersion;
 use skep_api::{Filters, shape};
 use skep_engine::EventKind;
 use skep_model::network::{HOST_NETWORKS, Network};
-use skep_model::sandbox::LocalNetwork;
+use skep_model::sandbox::{EndpointRequest, LocalNetwork};
 use skep_model::{Labels, Timestamp};
 use skep_node::NodeError;
 use skep_os::clock::now;
@@ -22,6 +23,7 @@ use skep_os::clock::now;
 use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
+use crate::patterns::Patterns;
 use crate::route::{Need, Route, delete, get, post};
 use crate::state::ServerState;
 
@@ -70,9 +72,21 @@ pub(crate) fn id_of(state: &ServerState, reference: &str) -> Option<String> {
     }
 }
 
+/// Refuses a fixed address outside the subnets of a network of this host, so that a stopped container does not fail
+/// only at its start.
+pub(crate) fn check_addresses(state: &ServerState, request: &EndpointRequest) -> Result<()> {
+    let Ok(network) = state.node().net().network(&request.network) else { return Ok(()) };
+    let outside4 = request.address.filter(|address| network.subnet.is_some_and(|subnet| !subnet.contains(address)));
+    let outside6 = request.address6.filter(|address| network.gateway6.is_some_and(|subnet| !subnet.contains(address)));
+    match outside4.map(IpAddr::from).or(outside6.map(IpAddr::from)) {
+        Some(address) => Err(skep_net::NetError::outside_subnets(address).into()),
+        None => Ok(()),
+    }
+}
+
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
-fn passes(network: &NetworkResource, filters: &Filters) -> Result<bool> {
+fn passes(network: &NetworkResource, filters: &Filters, names: &Patterns) -> Result<bool> {
     let builtin = matches!(network.name.as_str(), "bridge" | "host" | "none" | "ingress" | "docker_gwbridge");
     for word in filters.get("type") {
         if !matches!(word, "builtin" | "custom") {
@@ -82,7 +96,7 @@ fn passes(network: &NetworkResource, filters: &Filters) -> Result<bool> {
     let dangling = filters.flag("dangling")?;
     Ok(filters.exact("driver", &network.driver)
         && filters.prefix("id", &network.id)
-        && filters.substring("name", &network.name)
+        && names.admit(&network.name)
         && filters.labels("label", &network.labels)
         && filters.exact("scope", &network.scope)
         && filters.exact("type", if builtin { "builtin" } else { "custom" })
@@ -184,10 +198,11 @@ fn add_task(
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<NetworkResource>>> {
     let filters = query.filters()?;
     filters.validate(&FILTERS)?;
+    let names = Patterns::of(&filters, "name");
     let mut all: Vec<NetworkResource> = Vec::new();
     for network in state.node().net().networks() {
         let resource = local_resource(&state, &network);
-        if passes(&resource, &filters)? {
+        if passes(&resource, &filters, &names)? {
             all.push(resource);
         }
     }
@@ -197,7 +212,7 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
             continue;
         }
         let resource = NetworkResource::from(&network);
-        if passes(&resource, &filters)? {
+        if passes(&resource, &filters, &names)? {
             all.push(resource);
         }
     }
@@ -262,7 +277,9 @@ async fn create(
     door: Door,
     GoJson(body): GoJson<CreateRequest>,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
-    let id = match body.with_ip_versions(&state.about().default_network_options)?.into_spec()? {
+    let body = body.with_ip_versions(&state.about().default_network_options)?;
+    let warning = body.warning().unwrap_or_default();
+    let id = match body.into_spec()? {
         CreateSpec::Local(_) if !door.is_admin() => {
             return Err(door.refusal("only an admin may create a network of one host"));
         }
@@ -283,7 +300,7 @@ async fn create(
             door.write(Intent::CreateNetwork { spec: Box::new(spec), default_options }).await?.id
         }
     };
-    Ok((StatusCode::CREATED, Json(CreateResponse { id, warning: String::new() })))
+    Ok((StatusCode::CREATED, Json(CreateResponse { id, warning })))
 }
 
 async fn remove(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<StatusCode> {
@@ -331,6 +348,7 @@ async fn connect(
 ) -> Result<StatusCode> {
     let network = network_name(&state, &id)?;
     let request = body.endpoint_config.unwrap_or_default().into_request(network.clone())?;
+    check_addresses(&state, &request)?;
     state.engine().connect(&body.container, request).await?;
     let container = state.engine().inspect(&body.container)?.id.to_string();
     emit_connection_event(&state, "connect", &network, &container);
@@ -352,10 +370,7 @@ async fn disconnect(
 async fn prune(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<PruneReport>> {
     let filters = query.filters()?;
     filters.validate(&["label", "label!", "until"])?;
-    let until = match filters.get("until").next() {
-        Some(text) => skep_api::time::parse_moment(text, now())?,
-        None => None,
-    };
+    let until = filters.until(now())?;
     let reserved: Vec<String> = state
         .engine()
         .list(skep_engine::container::ListOptions { all: true })

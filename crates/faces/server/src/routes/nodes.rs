@@ -7,11 +7,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
-use skep_api::node::{Node, NodeSpec, role_word};
+use skep_api::node::{Node, NodeSpec, role, role_word};
 
 use super::swarm::object_version;
 use crate::door::Door;
-use crate::error::{ApiError, Result};
+use crate::error::Result;
 use crate::extract::{GoJson, Params, Path};
 use crate::route::{Need, Route, delete, get, post};
 use crate::state::ServerState;
@@ -42,13 +42,10 @@ async fn await_first_leader(state: &ServerState) {
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Node>>> {
     await_first_leader(&state).await;
     let nodes = state.node().node_list()?;
-    let filters = query.filters()?;
+    let mut filters = query.filters()?;
     filters.validate(&["id", "label", "membership", "name", "node.label", "role"])?;
-    for (key, words) in [("membership", ["accepted", "pending"]), ("role", ["manager", "worker"])] {
-        if let Some(word) = filters.get(key).find(|word| !words.contains(word)) {
-            return Err(ApiError::invalid(format!("Invalid {key} filter: '{word}'")));
-        }
-    }
+    filters.fold_words("membership", |word| matches!(word, "accepted" | "pending"))?;
+    filters.fold_words("role", |word| role(word).is_ok())?;
     let shown = nodes.iter().filter(|node| {
         let name = if node.spec.name.is_empty() { &node.description.hostname } else { &node.spec.name };
         filters.prefix("id", node.id.as_str())

@@ -133,9 +133,10 @@ async fn create(
 ) -> Result<(StatusCode, Json<ServiceCreateResponse>)> {
     // On a worker this error comes first, whatever the spec.
     state.node().view()?;
+    let unknown_words = body.unknown_words();
     let intent = Intent::CreateService { spec: parse_spec(body, &headers)?, pin_image: api < CLIENTS_PIN_SINCE };
     let Reply { id, warnings, .. } = door.write(intent).await?;
-    Ok((StatusCode::CREATED, Json(ServiceCreateResponse { id, warnings })))
+    Ok((StatusCode::CREATED, Json(ServiceCreateResponse { id, warnings: [unknown_words, warnings].concat() })))
 }
 
 async fn update(
@@ -152,8 +153,11 @@ async fn update(
     let credentials = match query.text("registryAuthFrom") {
         "" | "spec" => RegistryAuthFrom::Spec,
         "previous-spec" => RegistryAuthFrom::PreviousSpec,
+        // With credentials in the request, it is not read.
+        _ if !registry_auth_text(&headers)?.is_empty() => RegistryAuthFrom::Spec,
         _ => return Err(ApiError::invalid("unsupported registryAuthFrom value")),
     };
+    let unknown_words = body.unknown_words();
     let intent = match query.text("rollback") {
         "" | "none" => {
             let spec = parse_spec(body, &headers)?;
@@ -162,7 +166,7 @@ async fn update(
         "previous" => Intent::RollBackService { reference, version },
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };
-    let warnings = door.write(intent).await?.warnings;
+    let warnings = [unknown_words, door.write(intent).await?.warnings].concat();
     Ok(Json(ServiceUpdateResponse { warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }))
 }
 
@@ -185,6 +189,9 @@ async fn inspect(
 
 /// Returns a spec as it would be stored, so that an editor can show mistyped keys before it deploys.
 async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
+    if let Some(warning) = body.unknown_words().into_iter().next() {
+        return Err(ApiError::invalid(warning));
+    }
     let spec = body.try_into()?;
     skep_model::validate::service(&spec)?;
     Ok(Json((&spec).into()))

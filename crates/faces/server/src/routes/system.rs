@@ -157,10 +157,11 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
         architecture: host.machine,
         index_server_address: "https://index.docker.io/v1/".into(),
         registry_config: RegistryConfig {
+            // Printed anew, because Docker's client refuses some spellings that we take.
             insecure_registry_cidrs: ["::1/128", "127.0.0.0/8"]
                 .into_iter()
                 .chain(insecure_networks.iter().map(|network| network.as_str()))
-                .map(str::to_owned)
+                .filter_map(|text| Some(text.parse::<ipnet::IpNet>().ok()?.to_string()))
                 .collect(),
             index_configs: [("docker.io".to_owned(), index)]
                 .into_iter()

@@ -57,13 +57,10 @@ impl<'a> Selection<'a> {
             false => None,
             true => Some(filters.get("node").map(node).collect::<Result<_>>()?),
         };
-        let desired = filters
-            .get("desired-state")
-            .map(|text| {
-                desired_state(text).ok_or_else(|| ApiError::invalid(format!("Invalid desired-state filter: '{text}'")))
-            })
-            .collect::<Result<_>>()?;
-        Ok(Self { filters, services, nodes, desired, up_to_date: filters.flag("_up-to-date")? })
+        let desired = filters.get("desired-state").filter_map(desired_state).collect();
+        // moby looks only at the key.
+        let up_to_date = filters.flag("_up-to-date").unwrap_or(Some(true));
+        Ok(Self { filters, services, nodes, desired, up_to_date })
     }
 
     fn has(&self, view: &View, task: &skep_model::task::Task) -> bool {
@@ -84,8 +81,9 @@ impl<'a> Selection<'a> {
 
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Response> {
     let view = state.node().view()?;
-    let filters = query.filters()?;
+    let mut filters = query.filters()?;
     filters.validate(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
+    filters.fold_words("desired-state", |word| desired_state(word).is_some())?;
     let selection = Selection::new(&state, &filters)?;
     // With a filter for services, look only at their tasks.
     let candidates: Vec<_> = match &selection.services {

@@ -11,6 +11,7 @@ use super::images::engine_filters;
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
+use crate::patterns::Patterns;
 use crate::route::{Forward, HOST_JSON_BYTES, Need, Route, delete, get, post, put};
 use crate::state::ServerState;
 
@@ -28,10 +29,14 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<ListResponse>> {
     let filters = query.filters()?;
     filters.validate(&["dangling", "name", "driver", "label"])?;
-    filters.flag("dangling")?;
+    let mut of_engine = engine_filters(&filters);
+    of_engine.extend(filters.flag("dangling")?.map(|is_wanted| ("dangling".to_owned(), vec![is_wanted.to_string()])));
+    of_engine.remove("name");
+    let names = Patterns::of(&filters, "name");
     let warnings = Some(state.volumes().discover().await).filter(|warnings| !warnings.is_empty());
-    let volumes = state.volumes().list(&engine_filters(&filters))?;
-    Ok(Json(ListResponse { volumes: volumes.iter().map(convert::volume::volume).collect(), warnings }))
+    let volumes = state.volumes().list(&of_engine)?;
+    let volumes = volumes.iter().filter(|volume| names.admit(&volume.name)).map(convert::volume::volume).collect();
+    Ok(Json(ListResponse { volumes, warnings }))
 }
 
 async fn create(

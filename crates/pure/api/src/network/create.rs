@@ -36,14 +36,11 @@ impl IpamConfig {
     }
 
     /// Reads the IPv6 settings of a network.
-    fn into_pool6(self, ipv6: bool) -> Result<model::Ipv6Pool, ConvertError> {
+    fn into_pool6(self) -> Result<model::Ipv6Pool, ConvertError> {
         let refuse = |text: String| Err(ConvertError::Invalid(format!("invalid network config:\n{text}")));
         let Some(subnet) = parsed::<Ipv6Net>(&self.subnet, "subnet")? else {
             return refuse("an IPv6 gateway or ip-range needs an IPv6 subnet: add --subnet".to_owned());
         };
-        if !ipv6 {
-            return refuse(format!("IPv6 subnet {subnet} on a network without IPv6: add --ipv6"));
-        }
         if subnet.trunc() != subnet {
             return refuse(format!("invalid subnet {subnet}: it should be {}", subnet.trunc()));
         }
@@ -120,6 +117,15 @@ impl CreateRequest {
         Ok(from)
     }
 
+    /// Returns a warning about what [`Self::into_spec`] ignores, as Docker does.
+    pub fn warning(&self) -> Option<String> {
+        if self.enable_ipv6 == Some(true) {
+            return None;
+        }
+        let IpamConfig { subnet, .. } = self.ipam.as_ref()?.config.iter().find(|config| config.is_ipv6())?;
+        Some(format!("the IPv6 subnet {subnet} has no effect on a network without IPv6: add --ipv6"))
+    }
+
     pub fn into_spec(self) -> Result<CreateSpec, ConvertError> {
         if self.name.trim().is_empty() {
             return ConvertError::invalid("network name is required");
@@ -140,11 +146,14 @@ impl CreateRequest {
         let ipam_options = ipam.options.unwrap_or_default();
         let ipv6 = self.enable_ipv6 == Some(true);
         let asked_addresses = !ipam.config.is_empty();
-        let (six, four): (Vec<_>, Vec<_>) = ipam.config.into_iter().partition(IpamConfig::is_ipv6);
+        let (mut six, four): (Vec<_>, Vec<_>) = ipam.config.into_iter().partition(IpamConfig::is_ipv6);
+        if !ipv6 {
+            six.clear();
+        }
         if four.len() > 1 || six.len() > 1 {
             return ConvertError::unserved("more than one subnet of an IP version on a network");
         }
-        let pool6 = six.into_iter().next().map(|config| config.into_pool6(ipv6)).transpose()?;
+        let pool6 = six.into_iter().next().map(IpamConfig::into_pool6).transpose()?;
         let config = four.into_iter().next().unwrap_or_default();
         let subnet: Option<ipnet::Ipv4Net> = parsed(&config.subnet, "subnet")?;
         if let Some(subnet) = subnet.filter(|s| s.trunc() != *s) {

@@ -259,7 +259,7 @@ impl From<&task_model::ContainerSpec> for ContainerSpec {
             healthcheck: spec.healthcheck.as_ref().map(Into::into),
             hosts: spec.hosts.clone(),
             dns_config: spec.dns.as_ref().map(|d| DnsConfig {
-                nameservers: d.nameservers.clone(),
+                nameservers: d.usable_nameservers(),
                 search: d.search.clone(),
                 options: d.options.clone(),
             }),

@@ -7,11 +7,13 @@ use skep_model::service::{FailureAction, Mode, Protocol, PublishMode, Resolution
 use skep_model::task as task_model;
 use skep_model::task::{MountKind, RestartCondition};
 
-use super::container::{ConfigReference, ContainerSpec, FileTarget, Mount, MountBind, SecretReference};
+use super::container::{ConfigReference, ContainerSpec, DnsConfig, FileTarget, Mount, MountBind, SecretReference};
 use super::policy::{LogDriver, Placement, ResourceLimit, ResourceRequirements, RestartPolicy, UpdateConfig};
 use super::privileges;
+use super::words::{self, Isolation};
 use super::{EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceMode, ServiceSpec, TaskSpec};
 use crate::ConvertError;
+use crate::network::name_servers;
 use crate::time::duration;
 
 type Result<T> = std::result::Result<T, ConvertError>;
@@ -92,7 +94,7 @@ fn network(config: NetworkAttachmentConfig) -> model::NetworkAttachmentConfig {
 }
 
 fn container(spec: ContainerSpec) -> Result<task_model::ContainerSpec> {
-    if !matches!(spec.isolation.to_ascii_lowercase().as_str(), "" | "default") {
+    if words::isolation(&spec.isolation) == Some(Isolation::OfWindows) {
         return ConvertError::invalid(format!("Unsupported isolation: {:?}", spec.isolation));
     }
     Ok(task_model::ContainerSpec {
@@ -121,11 +123,7 @@ fn container(spec: ContainerSpec) -> Result<task_model::ContainerSpec> {
             retries: h.retries,
         }),
         hosts: spec.hosts,
-        dns: spec.dns_config.map(|d| task_model::DnsConfig {
-            nameservers: d.nameservers,
-            search: d.search,
-            options: d.options,
-        }),
+        dns: spec.dns_config.map(dns).transpose()?,
         secrets: spec.secrets.into_iter().map(secret).collect::<Result<_>>()?,
         configs: spec.configs.into_iter().map(config).collect::<Result<_>>()?,
         isolation: String::new(),
@@ -141,14 +139,19 @@ fn container(spec: ContainerSpec) -> Result<task_model::ContainerSpec> {
     })
 }
 
+fn dns(config: DnsConfig) -> Result<task_model::DnsConfig> {
+    let DnsConfig { nameservers, search, options } = config;
+    Ok(task_model::DnsConfig { nameservers: name_servers(nameservers)?, search, options })
+}
+
 fn mount(mount: Mount) -> Result<task_model::Mount> {
-    let kind = match mount.kind.as_str() {
+    let kind = match mount.kind.to_ascii_lowercase().as_str() {
         "bind" => MountKind::Bind,
         "" | "volume" => MountKind::Volume,
         "tmpfs" => MountKind::Tmpfs,
         "image" => MountKind::Image,
         "npipe" | "cluster" => return ConvertError::unserved(format!("a mount of type {}", mount.kind)),
-        other => return ConvertError::invalid(format!("invalid MountType: {other:?}")),
+        _ => return ConvertError::invalid(format!("invalid MountType: {:?}", mount.kind)),
     };
     Ok(task_model::Mount {
         kind,
@@ -315,19 +318,10 @@ fn port(port: PortConfig) -> Result<model::PortConfig> {
     };
     Ok(model::PortConfig {
         name: port.name,
-        protocol: match port.protocol.as_str() {
-            "" | "tcp" => Protocol::Tcp,
-            "udp" => Protocol::Udp,
-            "sctp" => Protocol::Sctp,
-            other => return ConvertError::invalid(format!("invalid PortConfig protocol: {other:?}")),
-        },
+        protocol: words::protocol(&port.protocol).unwrap_or(Protocol::Tcp),
         target_port: number(port.target_port)?,
         published_port: number(port.published_port)?,
-        mode: match port.publish_mode.as_str() {
-            "" | "ingress" => PublishMode::Ingress,
-            "host" => PublishMode::Host,
-            other => return ConvertError::invalid(format!("invalid PublishMode: {other:?}")),
-        },
+        mode: words::publish_mode(&port.publish_mode).unwrap_or(PublishMode::Ingress),
         host_ip: None,
     })
 }

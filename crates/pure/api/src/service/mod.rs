@@ -13,6 +13,7 @@ mod policy;
 mod privileges;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::collections::BTreeMap;
 

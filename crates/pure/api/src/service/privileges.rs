@@ -6,6 +6,7 @@ use skep_model::task as model;
 use skep_model::task::{AppArmor, Seccomp};
 
 use super::container::{AppArmorOptions, CredentialSpec, Privileges, SeccompOptions, SelinuxContext};
+use super::words::{self, SeccompMode};
 use crate::ConvertError;
 
 type Result<T> = std::result::Result<T, ConvertError>;
@@ -21,7 +22,7 @@ pub(super) fn read(privileges: Privileges) -> Result<model::Privileges> {
             level: s.level,
         }),
         seccomp: privileges.seccomp.map(seccomp).transpose()?,
-        apparmor: privileges.app_armor.map(|a| apparmor(&a)).transpose()?,
+        apparmor: privileges.app_armor.map(|options| words::apparmor(&options.mode).unwrap_or(AppArmor::Default)),
         no_new_privileges: privileges.no_new_privileges,
     })
 }
@@ -47,10 +48,10 @@ fn credential_spec(spec: CredentialSpec) -> Result<model::CredentialSpec> {
 }
 
 fn seccomp(options: SeccompOptions) -> Result<Seccomp> {
-    match options.mode.as_str() {
-        "" | "default" => Ok(Seccomp::Default),
-        "unconfined" => Ok(Seccomp::Unconfined),
-        "custom" => {
+    match words::seccomp(&options.mode).unwrap_or(SeccompMode::Default) {
+        SeccompMode::Default => Ok(Seccomp::Default),
+        SeccompMode::Unconfined => Ok(Seccomp::Unconfined),
+        SeccompMode::Custom => {
             let profile = STANDARD.decode(&options.profile).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             match profile.filter(|text| !text.is_empty()) {
                 Some(text) => Ok(Seccomp::Custom(text)),
@@ -59,15 +60,6 @@ fn seccomp(options: SeccompOptions) -> Result<Seccomp> {
                 ),
             }
         }
-        other => ConvertError::invalid(format!("invalid seccomp mode {other:?}: use default, unconfined or custom")),
-    }
-}
-
-fn apparmor(options: &AppArmorOptions) -> Result<AppArmor> {
-    match options.mode.as_str() {
-        "" | "default" => Ok(AppArmor::Default),
-        "disabled" => Ok(AppArmor::Disabled),
-        other => ConvertError::invalid(format!("invalid AppArmor mode {other:?}: use default or disabled")),
     }
 }
 

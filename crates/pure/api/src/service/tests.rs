@@ -190,3 +190,51 @@ fn defaults_fill_in_missing_settings_only() {
     assert_eq!(spec["UpdateConfig"]["Monitor"], json!(5_000_000_000_i64));
     assert_eq!(spec["EndpointSpec"], json!({"Mode": "vip"}));
 }
+
+#[test]
+fn a_name_server_must_be_an_address() {
+    let with = |servers: Value| {
+        let mut body = cli_body();
+        body["TaskTemplate"]["ContainerSpec"]["DNSConfig"]["Nameservers"] = servers;
+        into_model(&body).map(|spec| spec.task.container.dns.unwrap().nameservers)
+    };
+    assert_eq!(with(json!(["", "10.0.0.53", "fe80::1%eth0"])).unwrap(), ["10.0.0.53", "fe80::1%eth0"]);
+    for text in ["127.0.0.1:53", "dns.example", "[::1]", "010.0.0.1", "10.0.0.1%eth0", "fe80::1%", " 10.0.0.1"] {
+        assert!(with(json!([text])).unwrap_err().to_string().contains("is not an IP address"), "{text}");
+    }
+}
+
+#[test]
+fn a_stored_name_server_that_is_no_address_is_not_shown_and_replaces_no_task_at_an_update() {
+    let mut stored = into_model(&cli_body()).unwrap();
+    stored.task.container.dns.as_mut().unwrap().nameservers = vec!["127.0.0.1:53".into(), "10.0.0.53".into()];
+    let shown = back(&stored);
+    assert_eq!(shown["TaskTemplate"]["ContainerSpec"]["DNSConfig"], json!({ "Nameservers": ["10.0.0.53"] }));
+    let mut sent = into_model(&shown).unwrap();
+    skep_model::extras::carry_over(&mut sent, &stored, &|_| None);
+    assert_eq!(sent, stored);
+}
+
+#[test]
+fn words_have_any_case_and_unknown_ones_mean_the_default_with_a_warning() {
+    let mut body = cli_body();
+    body["EndpointSpec"]["Ports"] = json!([
+        { "TargetPort": 53, "Protocol": "UDP", "PublishMode": "Host" },
+        { "TargetPort": 80, "Protocol": "http", "PublishMode": "mesh" },
+    ]);
+    let container = &mut body["TaskTemplate"]["ContainerSpec"];
+    container["Mounts"][0]["Type"] = json!("Bind");
+    container["Isolation"] = json!("other");
+    container["Privileges"] = json!({ "Seccomp": { "Mode": "Unconfined" }, "AppArmor": { "Mode": "off" } });
+    let shown = back(&into_model(&body).unwrap());
+    let ports = json!([
+        { "TargetPort": 53, "Protocol": "udp", "PublishMode": "host" },
+        { "TargetPort": 80, "Protocol": "tcp", "PublishMode": "ingress" },
+    ]);
+    assert_eq!(shown["EndpointSpec"]["Ports"], ports);
+    let container = &shown["TaskTemplate"]["ContainerSpec"];
+    assert_eq!(container["Mounts"][0]["Type"], "bind");
+    assert_eq!(["Seccomp", "AppArmor"].map(|name| &container["Privileges"][name]["Mode"]), ["default"; 2]);
+    let warnings = go_json::decode::<ServiceSpec>(body.to_string().as_bytes()).unwrap().unknown_words();
+    assert_eq!((warnings.len(), warnings[0].as_str()), (5, "the protocol \"http\" is unknown, so it is tcp"));
+}

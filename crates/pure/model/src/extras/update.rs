@@ -25,6 +25,12 @@ pub fn carry_over(spec: &mut ServiceSpec, present: &ServiceSpec, id_of: &dyn Fn(
         let kept = present.task.container.shipped.iter().filter(|files| files.is_seed == is_mounted(&files.target));
         container.shipped = kept.cloned().collect();
     }
+    // Clients are not shown a stored name server that is no address. Without it, a scale would replace all tasks.
+    if let (Some(dns), Some(earlier)) = (&mut container.dns, &present.task.container.dns)
+        && dns.nameservers == earlier.usable_nameservers()
+    {
+        dns.nameservers.clone_from(&earlier.nameservers);
+    }
     let fixed: Vec<_> = present.networks().iter().filter(|attachment| attachment.address.is_some()).collect();
     for earlier in fixed {
         for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {

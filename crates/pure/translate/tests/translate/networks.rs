@@ -89,3 +89,9 @@ fn settings_of_one_container_are_refused_for_several_replicas() {
     assert_web_refused("scale: 2, networks: { default: { ipv4_address: 10.1.0.2 } }", "only one task");
     assert_web_refused("mac_address: '02:42:ac:11:00:02'", "cannot be chosen on this network");
 }
+
+#[test]
+fn a_name_server_must_be_an_address() {
+    assert_eq!(web("dns: [10.0.0.53, '']").task.container.dns.unwrap().nameservers, ["10.0.0.53"]);
+    assert_web_refused("dns: ['127.0.0.1:53']", "is not an IP address");
+}
