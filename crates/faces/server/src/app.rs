@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderValue, Method, Request, Response, header};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -21,12 +21,14 @@ use skep_telemetry::otlp::Span;
 use crate::auth::{Caller, Credential};
 use crate::error::{ApiError, Result};
 use crate::extract::{header, limit_body, set_path};
+use crate::inbound::Inbound;
 use crate::listen::Connection;
 use crate::quota::{Quota, Ticket};
 use crate::remote::OnNode;
 use crate::route::{Forward, Need, Route};
 use crate::state::ServerState;
 use crate::stream::lapse::cut_off;
+use crate::stream::upgrade::InnerRequests;
 use crate::{gate, remote, router};
 
 /// The newest API version as header text.
@@ -58,6 +60,10 @@ impl App {
 
     pub(crate) fn at(&self, entrance: Entrance) -> Self {
         Self { entrance, ..self.clone() }
+    }
+
+    pub(crate) fn is_for_owner(&self) -> bool {
+        self.entrance == Entrance::Owner
     }
 
     /// `peer` describes the connection for the audit log.
@@ -93,6 +99,9 @@ impl App {
 
     /// Sets `is_known` if the request has a valid token or session, also if it is then refused.
     async fn enter(&self, mut request: Request<Body>, peer: String, is_known: &mut bool) -> Result<Response<Body>> {
+        if let Some(location) = without_empty_segments(request.uri()) {
+            return Ok((StatusCode::MOVED_PERMANENTLY, [(header::LOCATION, location)]).into_response());
+        }
         strip_version(&mut request)?;
         let route = self.find_route(&mut request)?;
         let is_head = request.method() == Method::HEAD;
@@ -107,10 +116,21 @@ impl App {
                 let is_anonymous = credential == Credential::Socket;
                 let caller = Caller::identify(self.state.node(), credential)?;
                 *is_known = !is_anonymous;
+                if self.entrance == Entrance::Web && route.path == skep_client::websocket::PATH {
+                    request.extensions_mut().insert(self.inner_requests(peer.clone()));
+                }
                 self.serve_by_role(route, request, caller, peer).boxed().await?
             }
         };
         Ok(if is_head { without_body(response) } else { converted(response, conversion).await })
+    }
+
+    fn inner_requests(&self, peer: String) -> InnerRequests {
+        let app = self.clone();
+        InnerRequests(Arc::new(move |request| {
+            let (app, peer) = (app.clone(), peer.clone());
+            async move { app.answer(request, peer).await }.boxed()
+        }))
     }
 
     /// Also removes the prefix `/skep/nodes/NODE` from the path.
@@ -198,7 +218,7 @@ impl App {
                 Ok::<_, Infallible>(response)
             }
         });
-        let connection = TokioIo::new(Connection::Manager(theirs));
+        let connection = TokioIo::new(Inbound::new(Connection::Manager(theirs)));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(connection, service).with_upgrades());
         let relayed = async { remote::relay(&self.state, remote::handshake(ours).await?, request, lapse).await };
         relayed.await.map_err(|error| ApiError::internal(format!("cannot relay the request: {error}")))
@@ -253,6 +273,18 @@ async fn converted(response: Response<Body>, conversion: Option<Conversion>) -> 
     }
 }
 
+/// Returns the place to which Docker redirects a path with `//`. Scripts make one of a container's name, `/web`. To
+/// serve it at once would get round the rules of a proxy in front of the socket.
+fn without_empty_segments(uri: &Uri) -> Option<String> {
+    if !uri.path().contains("//") {
+        return None;
+    }
+    let mut path = Vec::from_iter(uri.path().chars());
+    path.dedup_by(|next, earlier| *next == '/' && *earlier == '/');
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    Some(String::from_iter(path) + &query)
+}
+
 /// Removes `/v1.NN` from the path, checks the version, and stores it as a request extension.
 fn strip_version(request: &mut Request<Body>) -> Result<()> {
     let uri = request.uri().clone();
@@ -287,5 +319,12 @@ mod tests {
         assert_eq!(strip_version(&mut request("/v1.60/info")).unwrap_err().status, 400);
         assert_eq!(strip_version(&mut request("/v1.10/info")).unwrap_err().status, 400);
         assert_eq!(skep_api::version::NEWEST.to_string(), NEWEST_TEXT);
+    }
+
+    #[test]
+    fn a_path_with_empty_segments_is_redirected() {
+        let location = |path: &str| without_empty_segments(request(path).uri());
+        assert_eq!(location("//v1.44/containers///web/json?a=//").as_deref(), Some("/v1.44/containers/web/json?a=//"));
+        assert_eq!(location("/build?remote=https://example.org"), None);
     }
 }

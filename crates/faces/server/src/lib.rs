@@ -23,12 +23,14 @@ mod error;
 mod extract;
 mod gate;
 mod host;
+mod inbound;
 #[cfg(test)]
 mod json_schema;
 mod kubernetes;
 mod listen;
 mod metrics;
 mod monitor;
+mod patterns;
 mod quota;
 #[cfg(test)]
 mod reference;

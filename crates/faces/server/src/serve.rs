@@ -7,13 +7,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::Request;
+use axum::http::{Request, Response};
 use axum::routing::get;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming as IncomingBody;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use skep_os::unread;
 use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
@@ -22,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::app::{App, Entrance};
+use crate::extract::header;
+use crate::inbound::Inbound;
 use crate::listen::{Connection, Listener};
 use crate::state::ServerState;
 use crate::{boxed, deploys, kubernetes, metrics, monitor, web};
@@ -30,6 +32,8 @@ use crate::{boxed, deploys, kubernetes, metrics, monitor, web};
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the head of a request, including the idle time before it. dockerd has the same.
 const HEAD_DEADLINE: Duration = Duration::from_secs(300);
+/// Size limit of the path, query and headers of a request in HTTP/2.
+const HTTP2_HEAD_BYTES: u32 = 400 << 10;
 /// Connections on the read-only socket, also idle ones. Any container that mounts it can open them.
 const MAX_READ_ONLY_CONNECTIONS: usize = 2048;
 
@@ -162,15 +166,19 @@ fn protocol() -> http1::Builder {
 /// quiet stream. Hijacked connections are no longer under hyper and support half-close themselves.
 async fn serve(connection: Connection, app: App, stop: CancellationToken) {
     let requester = connection.requester();
-    let service = hyper::service::service_fn(move |request: Request<IncomingBody>| {
-        let (app, requester) = (app.clone(), requester.clone());
-        async move {
-            let (request, unread) = unread::watch(request);
-            let response = app.answer(request.map(Body::new), requester).await;
-            unread.discard(&response);
-            Ok::<_, Infallible>(response)
+    let mut connection = Inbound::new(connection);
+    if app.is_for_owner() {
+        match stop.run_until_cancelled(tokio::time::timeout(HEAD_DEADLINE, connection.is_http2())).await {
+            Some(Ok(Ok(false))) => {}
+            Some(Ok(Ok(true))) => {
+                stop.run_until_cancelled(serve_http2(connection, app, requester).boxed()).await;
+                return;
+            }
+            // The client has sent no request.
+            Some(Ok(Err(_)) | Err(_)) | None => return,
         }
-    });
+    }
+    let service = hyper::service::service_fn(move |request| answer(app.clone(), request, requester.clone()));
     let connection = protocol().serve_connection(TokioIo::new(connection), service).with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
@@ -185,9 +193,34 @@ async fn serve(connection: Connection, app: App, stop: CancellationToken) {
     }
 }
 
+async fn answer(app: App, request: Request<IncomingBody>, requester: String) -> Result<Response<Body>, Infallible> {
+    let (request, unread) = unread::watch(request);
+    let response = app.answer(request.map(Body::new), requester).await;
+    unread.discard(&response);
+    Ok(response)
+}
+
+/// Serves the API and BuildKit's gRPC on one connection, as Docker 29 does in place of `POST /grpc`. gRPC has no roles
+/// here, so this is only for the daemon's owner.
+async fn serve_http2(connection: Inbound<Connection>, app: App, requester: String) {
+    let service = hyper::service::service_fn(move |request: Request<IncomingBody>| {
+        if header(request.headers(), "content-type").starts_with("application/grpc") {
+            let call = app.state.builder().clone().answer_grpc(request);
+            call.map(|response| Ok(response.map(Body::new))).boxed()
+        } else {
+            answer(app.clone(), request, requester.clone()).boxed()
+        }
+    });
+    let mut protocol = http2::Builder::new(TokioExecutor::new());
+    // The calls of a build wait for each other, and bake runs any number of builds on one connection.
+    protocol.max_concurrent_streams(None).max_header_list_size(HTTP2_HEAD_BYTES);
+    if let Err(error) = protocol.serve_connection(TokioIo::new(connection), service).await {
+        tracing::debug!(%error, "connection ended");
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use http::Response;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{UnixListener, UnixStream};
 

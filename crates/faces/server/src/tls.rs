@@ -49,7 +49,8 @@ impl TlsFiles {
             }
         };
         let mut config = builder.with_single_cert(chain, key).map_err(TlsError::Material)?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        // A client that has both gets HTTP/1.1, in which it can also attach. gRPC has only HTTP/2.
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
         Ok(Arc::new(config))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
+use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use skep_boxed::boxed;
 use skep_engine::Engine;
@@ -99,6 +100,12 @@ impl Builder {
     #[boxed]
     pub async fn serve_grpc(self, connection: Upgraded) -> hyper::Result<()> {
         self.grpc.serve(connection).await
+    }
+
+    /// Answers one call of gRPC that came in HTTP/2, without `POST /grpc`.
+    #[boxed]
+    pub async fn answer_grpc(self, request: http::Request<Incoming>) -> http::Response<tonic::body::Body> {
+        self.grpc.answer(request).await
     }
 
     /// Uses the connection of `POST /session` until the client closes it.

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::detach::{DetachKeys, ScannedInput};
 use super::stdcopy::Framing;
+use crate::inbound::Inbound;
 use crate::listen::Connection;
 use crate::state::ServerState;
 
@@ -78,8 +79,8 @@ impl Hijack {
         };
         let stop = state.stop().clone();
         state.work().spawn(async move {
-            let client = match upgrade.await.map(Upgraded::downcast::<TokioIo<Connection>>) {
-                Ok(Ok(parts)) => Client::new(parts.io.into_inner(), parts.read_buf, self.marks_ends),
+            let client = match upgrade.await.map(Upgraded::downcast::<TokioIo<Inbound<Connection>>>) {
+                Ok(Ok(parts)) => Client::new(parts.io.into_inner().into_inner(), parts.read_buf, self.marks_ends),
                 Ok(Err(_)) => return tracing::error!("a hijacked connection is not one of this server"),
                 Err(error) => {
                     return tracing::debug!(%error, "client disconnected before the connection was hijacked");

@@ -20,6 +20,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
+use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
@@ -73,16 +74,17 @@ impl Service {
     }
 
     pub(crate) async fn serve(self: Arc<Self>, connection: Upgraded) -> hyper::Result<()> {
-        let answer = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
-            let service = self.clone();
-            let path = request.uri().path().to_owned();
-            let call = tower::service_fn(move |request| service.clone().call(path.clone(), request).boxed());
-            // On the wire, a unary call is a stream of one message each way.
-            async move { Ok::<_, Infallible>(tonic::server::Grpc::new(Raw).streaming(call, request).await) }
-        });
+        let answer = hyper::service::service_fn(move |request| self.clone().answer(request).map(Ok::<_, Infallible>));
         let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         // The calls of a build wait for each other, and bake runs any number of builds on one connection.
         server.max_concurrent_streams(None).serve_connection(connection, answer).await
+    }
+
+    pub(crate) async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<tonic::body::Body> {
+        let path = request.uri().path().to_owned();
+        let call = tower::service_fn(move |request| self.clone().call(path.clone(), request).boxed());
+        // On the wire, a unary call is a stream of one message each way.
+        tonic::server::Grpc::new(Raw).streaming(call, request).await
     }
 
     async fn call(
