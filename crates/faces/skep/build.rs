@@ -21,8 +21,12 @@ fn main() {
             println!("cargo::rustc-link-arg-bins={option}");
         }
     }
-    let is_static = setting("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static");
-    if is_static || setting("CARGO_CFG_TARGET_OS") != "linux" || setting("CARGO_CFG_TARGET_ENV") != "gnu" {
+    if setting("CARGO_CFG_TARGET_OS") != "linux" || setting("CARGO_CFG_TARGET_ENV") != "gnu" {
+        return;
+    }
+    // The replacements are in `cli/src/sys.rs`.
+    println!("cargo::rustc-link-arg=-Wl,--wrap=getaddrinfo,--wrap=__libc_dlopen_mode");
+    if setting("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static") {
         return;
     }
     let folder = PathBuf::from(setting("OUT_DIR"));

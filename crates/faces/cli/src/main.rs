@@ -29,6 +29,8 @@ fn main() -> std::io::Result<ExitCode> {
     // The question also turns escape codes on in an old console.
     #[cfg(windows)]
     crossterm::ansi_support::supports_ansi();
+    #[cfg(target_os = "linux")]
+    skep_os::crashes::catch_fatal_signals();
     let thread = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
         .spawn(|| entry::main(std::env::args_os().collect(), run))?;

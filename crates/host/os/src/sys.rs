@@ -1,5 +1,9 @@
 //! C library calls of the clocks, sockets, writeback and the allocator.
 
+#[cfg(target_env = "gnu")]
+pub(crate) mod addresses;
+pub(crate) mod signals;
+
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 

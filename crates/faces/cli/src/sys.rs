@@ -1,0 +1,33 @@
+//! Replacements of two functions of the static C library, in both programs. The build scripts pass `--wrap` to the
+//! linker, which leads every call of `f` to `__wrap_f`, and `__real_f` to the original. [`skep_os::names`] says why.
+
+use std::ffi::{c_char, c_int, c_void};
+
+use skep_os::names::{AddrInfo, getaddrinfo};
+
+unsafe extern "C" {
+    fn __real_getaddrinfo(
+        name: *const c_char,
+        service: *const c_char,
+        hints: *const AddrInfo,
+        result: *mut *mut AddrInfo,
+    ) -> c_int;
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn __wrap_getaddrinfo(
+    name: *const c_char,
+    service: *const c_char,
+    hints: *const AddrInfo,
+    result: *mut *mut AddrInfo,
+) -> c_int {
+    // SAFETY: the arguments are those of a call of getaddrinfo(3).
+    unsafe { getaddrinfo(__real_getaddrinfo, name, service, hints, result) }
+}
+
+/// The C library loads all its modules through this function: for names, users, groups and character sets. It takes
+/// this answer for a module that is not installed.
+#[unsafe(no_mangle)]
+extern "C" fn __wrap___libc_dlopen_mode(_file: *const c_char, _mode: c_int) -> *mut c_void {
+    std::ptr::null_mut()
+}
