@@ -2,14 +2,15 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -18,6 +19,7 @@ use skep_client::{Body, Client};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
 
 use crate::context::Daemon;
+use crate::lost_daemon::{self, CrashLoop, Losses};
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -34,7 +36,8 @@ pub(crate) const LOGINS: &str = "x-registry-config";
 pub(crate) struct Api {
     pub(crate) client: Client,
     /// Has the socket of the shared SSH connection.
-    _ssh_folder: Option<Arc<tempfile::TempDir>>,
+    ssh_folder: Option<Arc<tempfile::TempDir>>,
+    losses: Arc<Losses>,
 }
 
 impl Api {
@@ -47,7 +50,7 @@ impl Api {
         client.pool = (!client.host.starts_with("unix://")).then(skep_client::Pool::default);
         // The ssh of Windows cannot share a connection.
         if cfg!(windows) || !client.host.starts_with("ssh://") {
-            return Ok(Self { client, _ssh_folder: None });
+            return Ok(Self { client, ssh_folder: None, losses: Arc::default() });
         }
         // The path of a socket has at most 108 bytes, for which TMPDIR may be too long.
         let folder =
@@ -55,7 +58,7 @@ impl Api {
         let options = ["ControlMaster=auto", "ControlPersist=5", "ServerAliveInterval=5"];
         client.ssh_options.extend(options.map(str::to_owned));
         client.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
-        Ok(Self { client, _ssh_folder: Some(Arc::new(folder)) })
+        Ok(Self { client, ssh_folder: Some(Arc::new(folder)), losses: Arc::default() })
     }
 
     /// Fails at once if SSH does, for commands that would repeat their requests.
@@ -108,8 +111,50 @@ impl Api {
     }
 
     async fn exchange(&self, limit: Duration, request: Request<Body>) -> anyhow::Result<Bytes> {
+        let began = Instant::now();
+        self.with_crashes(began, self.bare_exchange(limit, request).await).await
+    }
+
+    async fn bare_exchange(&self, limit: Duration, request: Request<Body>) -> anyhow::Result<Bytes> {
         let exchange = async { Ok(self.client.send(request).await?.collect().await?.to_bytes()) };
         tokio::time::timeout(limit, exchange).await.context("the daemon did not answer")?
+    }
+
+    /// Sends a request whose response is a stream. It has no time limit.
+    pub(crate) async fn send(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
+        let began = Instant::now();
+        self.with_crashes(began, self.client.send(request).await.map_err(anyhow::Error::from)).await
+    }
+
+    /// Passes a request's result on. After a broken connection it first prints whether skep has crashed on the host.
+    async fn with_crashes<T>(&self, began: Instant, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        let is_lost = result.as_ref().is_err_and(lost_daemon::is_loss);
+        if is_lost {
+            self.losses.note(began);
+        }
+        if is_lost || result.is_ok() {
+            Box::pin(self.report_crashes()).await;
+        }
+        if is_lost && self.losses.is_crash_loop() { Err(CrashLoop.into()) } else { result }
+    }
+
+    async fn report_crashes(&self) {
+        // A sign-in that has failed is not repeated for this.
+        let is_signed_in = !self.client.host.starts_with("ssh://")
+            || self.ssh_folder.as_ref().is_some_and(|folder| folder.path().join("ssh").exists());
+        if !self.losses.is_unexplained() || !is_signed_in {
+            return;
+        }
+        let Ok(request) = self.request("GET", "/skep/crashes", Bytes::new()) else { return };
+        let crashes = match self.bare_exchange(lost_daemon::ANSWER_LIMIT, request).await {
+            Ok(answer) => decode(&answer).unwrap_or_default(),
+            // The question is asked again after the next request that gets through.
+            Err(error) if is_temporary(&error) => return,
+            Err(_) => Vec::new(),
+        };
+        for sentence in self.losses.explain(crashes) {
+            eprintln!("The connection to the daemon broke. {}", skep_model::text::plain(&sentence));
+        }
     }
 
     /// Sends a request for which the daemon may have to ask registries, clone a repository or wait for tasks.
@@ -148,19 +193,28 @@ impl Api {
     }
 
     pub(crate) async fn lines(&self, path: &str) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        Ok(lines_of(self.client.send(self.request("GET", path, Bytes::new())?).await?))
+        Ok(self.lines_of(self.send(self.request("GET", path, Bytes::new())?).await?))
+    }
+
+    pub(crate) fn lines_of(&self, response: Response<Incoming>) -> Lines<impl AsyncBufRead + use<>> {
+        let api = self.clone();
+        let chunks = TryStreamExt::or_else(response.into_data_stream(), move |error| {
+            let api = api.clone();
+            async move {
+                api.losses.note(Instant::now());
+                api.report_crashes().await;
+                Err(io::Error::other(error))
+            }
+        });
+        tokio_util::io::StreamReader::new(StreamExt::boxed(chunks)).lines()
     }
 
     pub(crate) async fn upgrade(&self, path: &str, body: &impl Serialize) -> anyhow::Result<TokioIo<Upgraded>> {
         let mut request = self.request("POST", path, encode(body)?.into())?;
         request.headers_mut().insert("connection", "Upgrade".parse()?);
         request.headers_mut().insert("upgrade", "tcp".parse()?);
-        Ok(TokioIo::new(hyper::upgrade::on(self.client.send(request).await?).await?))
+        Ok(TokioIo::new(hyper::upgrade::on(self.send(request).await?).await?))
     }
-}
-
-pub(crate) fn lines_of(response: hyper::Response<hyper::body::Incoming>) -> Lines<impl AsyncBufRead> {
-    tokio_util::io::StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other)).lines()
 }
 
 pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -178,7 +232,7 @@ pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
         Some(skep_client::Error::Connect { .. } | skep_client::Error::NoAnswer(_)) => true,
         Some(skep_client::Error::Request { .. } | skep_client::Error::UnknownRequest(_)) => false,
         // The others are time-outs and connections that broke in the body.
-        None => !error.is::<serde_json::Error>(),
+        None => !error.is::<serde_json::Error>() && !error.is::<CrashLoop>(),
     }
 }
 

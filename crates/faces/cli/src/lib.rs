@@ -3,8 +3,6 @@
 //!
 //! Read first: [`Command`], then `api` and `format`.
 
-#![forbid(unsafe_code)]
-
 mod accounts;
 mod alerts;
 mod api;
@@ -29,6 +27,7 @@ mod listing;
 mod log_stream;
 mod login;
 mod logins;
+mod lost_daemon;
 mod network;
 mod node;
 mod other_manager;
@@ -46,6 +45,8 @@ mod starter;
 mod suggest;
 mod swarm;
 mod swarm_backup;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod sys;
 mod system;
 mod time;
 mod timeline;

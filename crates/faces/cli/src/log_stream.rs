@@ -26,7 +26,7 @@ pub(crate) async fn read(
     mut take: impl FnMut(u8, &[u8]) -> io::Result<()>,
 ) -> anyhow::Result<()> {
     let head = api.head("GET", path);
-    let response = api.client.send(head.body(skep_client::empty())?).await?;
+    let response = api.send(head.body(skep_client::empty())?).await?;
     let is_framed =
         response.headers().get("content-type").is_some_and(|kind| kind == "application/vnd.docker.multiplexed-stream");
     let mut body = StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other));

@@ -37,6 +37,7 @@ pub struct About {
     pub debug: bool,
     pub live_restore: bool,
     pub data_root: PathBuf,
+    pub exec_root: PathBuf,
     pub insecure_registries: Vec<String>,
     pub registry_mirrors: Vec<String>,
     /// `--seccomp-profile`.

@@ -39,7 +39,7 @@ use crate::options::Options;
 /// Engine version in `docker version`.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Image that every node has without a registry.
-const BUILTIN_IMAGE: &str = "skep/whoami:latest";
+pub(crate) const BUILTIN_IMAGE: &str = "skep/whoami:latest";
 /// Work is short and mostly waits, so more threads would only cost memory.
 const WORKER_THREADS: usize = 2;
 /// Size to which the table of open files grows at startup (64 KiB): enough for a thousand containers or ports.
@@ -92,6 +92,7 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     let program = upgrade::installed_program()?;
     let settings = Settings { options, kernel_without: flags.kernel_without, set_log_level };
     let _pid_file = PidFile::create(&settings.options.config.pidfile)?;
+    skep_os::crashes::watch(&settings.options.config.exec_root, "daemon");
     set_oom_score(settings.options.config.oom_score_adjust);
     let open_files = raise_open_files_limit().context("cannot raise the limit of open files")?;
     skep_os::memory::stay_small().context("cannot start a thread")?;
@@ -253,6 +254,9 @@ async fn serve(
     // Containers that start with the engine may mount it.
     let read_only = Listener::read_only(&config.exec_root)
         .inspect_err(|error| tracing::warn!(%error, "cannot listen on readonly.sock"));
+    for crash in skep_os::crashes::list(&config.exec_root) {
+        tracing::warn!(at = %crash.at, "{crash}");
+    }
     let net = Net::open(settings.net_config()?).await.context("cannot set up the network")?;
     let builder_config = config.builder(net.host_gateways());
     let keeper = net.keeper().clone();
@@ -300,6 +304,7 @@ async fn serve(
         debug: config.debug,
         live_restore: true,
         data_root: config.data_root.clone(),
+        exec_root: config.exec_root.clone(),
         insecure_registries: config.insecure_registries.clone(),
         registry_mirrors: config.registry_mirrors.clone(),
         seccomp_profile: config.seccomp_profile.clone(),

@@ -25,11 +25,16 @@ fn main() -> ExitCode {
     // known. The two that run beside every container come first, and parse their own arguments, so that they stay
     // small.
     let mut words = std::env::args().skip(1);
-    match words.next().as_deref() {
+    let command = words.next();
+    // The init of a container passes signals on to its child.
+    if command.as_deref() == Some("init") {
+        return skep_engine::init::main(words);
+    }
+    skep_os::crashes::catch_fatal_signals();
+    match command.as_deref() {
         Some("supervisor") => return skep_engine::supervisor::main(words),
         Some("companion") => return daemon::companions::main(words),
         Some(daemon::freeze_guard::COMMAND) => return daemon::freeze_guard::main(words),
-        Some("init") => return skep_engine::init::main(words),
         Some("backup-job") => return skep_backup::run(std::io::stdin(), std::io::stdout()),
         _ => {}
     }

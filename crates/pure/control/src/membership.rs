@@ -11,7 +11,7 @@ use skep_model::node::{
     Availability, LEFT_THE_SWARM, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
 };
 use skep_model::{Labels, Meta, NetworkId, NodeId, Timestamp};
-use skep_store::{Batch, Change, Event, Object, ObjectKey, View};
+use skep_store::{Batch, Change, Event, Format, Object, ObjectKey, View};
 
 use crate::ctx::IdSource;
 
@@ -73,6 +73,10 @@ pub fn ready(
         description.inventory = Inventory::default();
         description.containers.clear();
     }
+    if view.format() < Format::FOURTH {
+        description.crashes.clear();
+    }
+    description.crashes = skep_model::crash::within_limits(std::mem::take(&mut description.crashes));
     description.containers = skep_model::proxy::within_limits(std::mem::take(&mut description.containers));
     if node.description != *description {
         changes.push(Change::SetNodeDescription { node_id: node_id.clone(), description });

@@ -7,6 +7,7 @@
 //! sends to a worker) and [`plan`] (the kernel state that a worker makes from it).
 #![forbid(unsafe_code)]
 
+pub mod clock;
 pub mod disk;
 pub mod doctor;
 pub mod encryption;
@@ -34,6 +35,7 @@ pub mod cluster;
 mod connectivity;
 pub mod constraint;
 pub mod constraint_check;
+pub mod crash;
 pub mod extras;
 pub mod images;
 pub mod inventory;

@@ -98,6 +98,9 @@ pub struct NodeDescription {
     /// Empty until the swarm has state format 2.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub containers: Vec<crate::proxy::RoutedContainer>,
+    /// The newest crashes of skep's processes since the host's boot. Empty until the swarm has state format 4.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub crashes: Vec<crate::crash::Crash>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -160,6 +160,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("NewTask.is_on_probation", Needs::of_managers(Format::THIRD)),
         ("NewTask.job_iteration", Needs::of_managers(Format(2))),
         ("NodeDescription.containers", Needs::of_managers(Format(2))),
+        ("NodeDescription.crashes", Needs::of_managers(Format::FOURTH)),
         ("NodeDescription.inventory", Needs::of_managers(Format(2))),
         ("NodeMarks.resources", Needs::of_managers(Format::THIRD)),
         ("NodeSpec.marks", Needs::of_managers(Format(2))),

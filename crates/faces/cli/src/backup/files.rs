@@ -40,7 +40,7 @@ impl Place {
     }
 
     pub(super) async fn print(&self, api: &Api) -> anyhow::Result<()> {
-        let mut body = api.client.send(api.request("GET", &self.url("file"), Bytes::new())?).await?.into_body();
+        let mut body = api.send(api.request("GET", &self.url("file"), Bytes::new())?).await?.into_body();
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame.context("the daemon disconnected before the file's end")?.into_data() else {
                 continue;

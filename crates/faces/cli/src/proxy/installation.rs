@@ -183,7 +183,7 @@ impl Running {
     async fn archive(&self, api: &Api, path: &str) -> anyhow::Result<Option<bytes::Bytes>> {
         let url = format!("{}/containers/{}/archive{}", self.node, self.container, query(&[("path", path)]));
         let request = api.head("GET", &url).body(Empty::new().map_err(|never| match never {}).boxed_unsync())?;
-        let response = match api.client.send(request).await.map_err(anyhow::Error::from) {
+        let response = match api.send(request).await {
             Err(error) if refusal(&error) == Some(StatusCode::NOT_FOUND) => return Ok(None),
             sent => sent?,
         };

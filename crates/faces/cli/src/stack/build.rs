@@ -244,13 +244,13 @@ async fn run(
         let progress = move |text| _ = news.try_send((index, News::Line(text)));
         if let Some(listing) = contents::store(api, node, store, move || context::list(&parts), progress).await? {
             let head = head(&format!("&store={}&listing={listing}", crate::escaped(store)));
-            let answer = api.client.send(head.body(skep_client::empty())?).await.map_err(anyhow::Error::from);
+            let answer = api.send(head.body(skep_client::empty())?).await;
             if !answer.as_ref().is_err_and(contents::were_lost) {
                 response = Some(answer?);
             }
         }
     }
-    let mut lines = crate::api::lines_of(match response {
+    let mut lines = api.lines_of(match response {
         Some(response) => response,
         None => contents::send(api, head(""), move |output| context::pack(&upload.parts, output)).await?,
     });

@@ -157,7 +157,7 @@ pub(super) async fn send(
         written.inspect_err(|_| drop(sender.blocking_send(Err(io::ErrorKind::Interrupted.into()))))
     });
     let body = StreamBody::new(futures_util::stream::poll_fn(move |context| chunks.poll_recv(context)));
-    match api.client.send(head.body(body.boxed_unsync())?).await.map_err(anyhow::Error::from) {
+    match api.send(head.body(body.boxed_unsync())?).await {
         Err(error) if refusal(&error).is_none() => {
             let own = writer.await?.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
             Err(own.map_or(error, Into::into))

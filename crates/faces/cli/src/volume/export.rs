@@ -62,7 +62,7 @@ pub(super) async fn run(api: &Api, ExportArgs { volume, destination, node, quiet
     let path = format!("/skep/volumes/{}/export{}", escaped(&volume), query(&[("node", &node.unwrap_or_default())]));
     let meter = Meter::default();
     let export = async {
-        let answer = api.client.send(api.request("POST", &path, Bytes::new())?).await?;
+        let answer = api.send(api.request("POST", &path, Bytes::new())?).await?;
         meter.set(0, answer.headers().get(SIZE_HEADER).and_then(|size| size.to_str().ok()?.parse().ok()).unwrap_or(0));
         let (chunks, queue) = mpsc::channel(CHUNKS_AHEAD);
         let download = async {

@@ -114,7 +114,7 @@ async fn send(api: &Api, target: &TransferTarget, input: Input, is_quiet: bool) 
     let frames = stream::poll_fn(move |context| queue.poll_recv(context)).map(|chunk| chunk.map(Frame::data));
     let head = api.head("POST", &path).header("content-type", "application/x-tar");
     let request = head.body(StreamBody::new(frames).boxed_unsync())?;
-    let answer = async { decode::<Effect>(&api.client.send(request).await?.collect().await?.to_bytes()) };
+    let answer = async { decode::<Effect>(&api.send(request).await?.collect().await?.to_bytes()) };
     let both = futures_util::future::try_join(write, answer);
     let (sockets, effect) = meter.during(&format!("Importing {}", target.name), is_quiet, both).await?;
     sockets.iter().for_each(|socket| eprintln!("The socket {socket:?} was left out."));
@@ -167,10 +167,9 @@ fn advised(error: folder::Error, volume: &str) -> anyhow::Error {
         folder::Error::Changed(_) => {
             ". Stop the program that writes to it, for example by `docker compose stop`, and try again".to_owned()
         }
-        folder::Error::Read(_, cause) if cause.kind() == io::ErrorKind::PermissionDenied => format!(
-            ". Run the command with `sudo -E`, or let root read the files: `sudo tar -C FOLDER -c . | skep volume \
-             import {volume} -`"
-        ),
+        folder::Error::Read(_, cause) if cause.kind() == io::ErrorKind::PermissionDenied => {
+            format!(". Let root read the files: `sudo tar -C FOLDER -c . | skep volume import {volume} -`")
+        }
         _ => String::new(),
     };
     anyhow!("nothing was imported into {volume}: {error}{advice}")

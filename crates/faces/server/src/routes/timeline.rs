@@ -1,10 +1,11 @@
-//! `/skep/timeline`: what has happened in the last 30 days.
+//! `/skep/timeline` and `/skep/crashes`: what has happened in the swarm, and to this host's own processes.
 
 use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
 use skep_api::time::parse_moment;
 use skep_model::Timestamp;
+use skep_model::crash::CrashReport;
 use skep_model::timeline::{ENTRY_KINDS, TimelineEntry};
 use skep_monitor::timeline::Query;
 use skep_os::clock::now;
@@ -29,6 +30,10 @@ pub(crate) fn routes() -> Vec<Route> {
                 .query("until", "Latest time.")
                 .query("limit", "Number of entries: 200, and at most 10,000.")
                 .returns::<Vec<TimelineEntry>>(),
+        ),
+        get("/skep/crashes", Need::Read, crashes).manual(
+            doc("Lists the last ten of skep's own processes that have died of a signal on this host since its boot.")
+                .returns::<Vec<CrashReport>>(),
         ),
         post(skep_observer::ENTRIES_PATH, Need::Admin, take)
             .forward(Forward::ToNamedNode)
@@ -66,6 +71,13 @@ async fn list(State(state): State<ServerState>, door: Door, query: Params) -> Re
     };
     let entries = state.observer().timeline(query).await;
     entries.map(Json).map_err(|error| ApiError::internal(format!("cannot read the timeline: {error}")))
+}
+
+async fn crashes(State(state): State<ServerState>) -> Json<Vec<CrashReport>> {
+    let exec_root = state.about().exec_root.clone();
+    let crashes = skep_os::blocking(move || skep_os::crashes::list(&exec_root)).await;
+    let hostname = skep_node::hostname();
+    Json(crashes.iter().map(|crash| crash.report(&hostname, now())).collect())
 }
 
 async fn take(State(state): State<ServerState>, lines: Bytes) -> Result<()> {

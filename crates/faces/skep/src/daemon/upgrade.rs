@@ -29,6 +29,7 @@ pub(super) fn execute(program: &Path, open_files: u64) -> anyhow::Result<Infalli
     // Containers get the limit with which the daemon starts.
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, open_files, hard)?;
+    skep_os::crashes::unwatch();
     let mut arguments = std::env::args_os();
     let error = Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
     Err(error).with_context(|| format!("cannot execute {}", program.display()))

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use skep_model::crash::Crash;
 use skep_model::doctor::{Feature, Finding};
 
 use super::configuration::{self, Configuration};
@@ -52,8 +54,10 @@ pub(super) struct Facts {
     pub(super) name_servers: Vec<String>,
     pub(super) name_servers_are_local: bool,
     pub(super) authorities: Option<PathBuf>,
-    /// Time until this node's certificate expires; `None` outside a swarm.
-    pub(super) node_certificate_seconds: Option<i64>,
+    /// The crashes of skep's processes since the boot, with their ages. The newest is the last.
+    pub(super) crashes: Vec<(Crash, Duration)>,
+    /// Seconds until this node's certificate begins and until it expires; `None` outside a swarm.
+    pub(super) node_certificate_seconds: Option<[i64; 2]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,10 +130,16 @@ impl Facts {
             clock_synchronized: super::sys::clock_is_synchronized(),
             name_servers_are_local: config.dns.is_empty() && resolv.iter().all(|server| parse::is_loopback(server)),
             name_servers: resolv,
+            crashes: skep_os::crashes::list(&config.exec_root).into_iter().map(with_age).collect(),
             authorities: AUTHORITIES.iter().map(PathBuf::from).find(|file| file.exists()),
-            node_certificate_seconds: certificate_end(data_root).map(|end| end - now.as_second()),
+            node_certificate_seconds: certificate_dates(data_root).map(|dates| dates.map(|it| it - now.as_second())),
         }
     }
+}
+
+fn with_age(crash: Crash) -> (Crash, Duration) {
+    let age = skep_os::clock::now().since(crash.at);
+    (crash, age)
 }
 
 fn own_mounts() -> nix::Result<()> {
@@ -250,10 +260,10 @@ fn holds(pid: u32, inode: u64) -> bool {
     files.filter_map(|file| fs::read_link(file.path()).ok()).any(|target| target.as_os_str() == wanted.as_str())
 }
 
-/// Expiry of this node's certificate, in seconds since 1970.
-fn certificate_end(data_root: &Path) -> Option<i64> {
+/// Start and end of this node's certificate, in seconds since 1970.
+fn certificate_dates(data_root: &Path) -> Option<[i64; 2]> {
     let file = data_root.join("swarm/certificates/swarm-node.crt");
     let certificate = CertificateDer::from_pem_file(file).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
-    Some(certificate.validity().not_after.timestamp())
+    Some([certificate.validity().not_before, certificate.validity().not_after].map(|time| time.timestamp()))
 }

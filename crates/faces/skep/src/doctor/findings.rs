@@ -1,5 +1,7 @@
 //! Decides from the facts about a host which parts of skep will not work there, and what to do. Pure.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use skep_engine::apparmor::{DEFAULT_PROFILE, Support};
 use skep_model::doctor::Feature;
@@ -17,6 +19,10 @@ const OLDEST_YEAR: i32 = 2026;
 /// VXLAN overhead per frame, in bytes.
 const VXLAN_OVERHEAD: u32 = 50;
 const DAY: i64 = 86_400;
+/// A process that has died of its own fault within this time is likely to do so again.
+const FRESH_CRASH: Duration = Duration::from_hours(1);
+/// Older crashes are only in the timeline.
+const RECENT_CRASH: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -53,7 +59,7 @@ fn fails(check: &'static str, says: impl Into<String>, advice: impl Into<String>
 /// Returns the findings in the order in which a host is set up.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let before = [configuration, kernel, network, overlay, cgroup, apparmor, disk, drbd, engine, forwarding];
-    let after = [subnets, mtu, ports, clock, names, certificates];
+    let after = [subnets, mtu, ports, clock, names, certificates, crashes];
     let before = before.iter().map(|check| check(facts)).chain(firewall(facts));
     before.chain(after.iter().map(|check| check(facts))).collect()
 }
@@ -314,11 +320,21 @@ fn names(facts: &Facts) -> Finding {
 }
 
 fn certificates(facts: &Facts) -> Finding {
-    if let Some(left) = facts.node_certificate_seconds {
+    if let Some([until_start, left]) = facts.node_certificate_seconds {
+        let advice = "check the clock (date): skep renews the certificate once that is right and a manager answers";
+        if until_start > 0 {
+            let time = skep_model::time::in_words(std::time::Duration::from_secs(until_start.unsigned_abs()));
+            let says = format!("this node's certificate is not valid for another {time}: the swarm refuses it");
+            return fails("certificates", says, advice);
+        }
         let days = left / DAY;
         if left <= 0 {
             let says = format!("this node's certificate expired {} days ago: the swarm refuses it", -days);
-            return fails("certificates", says, "docker swarm leave --force, and join again");
+            return fails(
+                "certificates",
+                says,
+                format!("{advice}; if not, docker swarm leave --force, and join again"),
+            );
         }
         if days < 7 && !facts.daemon {
             let says = format!("this node's certificate expires in {days} days");
@@ -333,6 +349,18 @@ fn certificates(facts: &Facts) -> Finding {
             "install the package ca-certificates",
         ),
     }
+}
+
+fn crashes(facts: &Facts) -> Finding {
+    const CHECK: &str = "crashes";
+    let recent = Vec::from_iter(facts.crashes.iter().filter(|(_, age)| *age < RECENT_CRASH));
+    let fresh_fault = recent.iter().rfind(|(crash, age)| crash.signal.is_some() && *age < FRESH_CRASH);
+    let Some((crash, age)) = fresh_fault.or(recent.last()) else {
+        return ok(CHECK, "none of skep's processes has died in the last week since the boot");
+    };
+    let others = if recent.len() > 1 { format!("; {} crashes in all", recent.len()) } else { String::new() };
+    let says = format!("{crash} {} ago{others}", skep_model::time::in_words(*age));
+    if fresh_fault.is_some() { fails(CHECK, says, crash.advice()) } else { warning(CHECK, says, crash.advice()) }
 }
 
 pub(super) fn worst(findings: &[Finding]) -> State {
@@ -425,7 +453,20 @@ mod tests {
         assert_eq!(only(|f| f.name_servers.clear()), ("DNS", Fails));
         assert_eq!(only(|f| f.name_servers_are_local = true), ("DNS", Warning));
         assert_eq!(only(|f| f.authorities = None), ("certificates", Fails));
-        assert_eq!(only(|f| f.node_certificate_seconds = Some(-2 * DAY)), ("certificates", Fails));
+        assert_eq!(only(|f| f.node_certificate_seconds = Some([-92 * DAY, -2 * DAY])), ("certificates", Fails));
+        assert_eq!(only(|f| f.node_certificate_seconds = Some([180 * DAY, 270 * DAY])), ("certificates", Fails));
+    }
+
+    #[test]
+    fn a_fresh_fault_fails_and_other_recent_crashes_warn() {
+        let crash = |signal, hours| {
+            let crash = skep_model::crash::Crash { process: "proxy".into(), signal, at: skep_model::Timestamp::ZERO };
+            (crash, Duration::from_hours(hours))
+        };
+        assert_eq!(only(|f| f.crashes = vec![crash(Some(11), 0), crash(None, 0)]), ("crashes", State::Fails));
+        assert_eq!(only(|f| f.crashes = vec![crash(Some(11), 2)]), ("crashes", State::Warning));
+        assert_eq!(only(|f| f.crashes = vec![crash(None, 0)]), ("crashes", State::Warning));
+        assert_eq!(examined(|f| f.crashes = vec![crash(Some(11), 200)]), []);
     }
 
     #[test]

@@ -103,6 +103,7 @@ pub(super) fn run(exec_root: &Path, resume: Option<RawFd>) -> std::io::Result<()
             None => return Ok(()),
         },
     };
+    skep_os::crashes::watch(exec_root, "supervisor");
     server.serve()
 }
 

@@ -43,6 +43,12 @@ pub fn serve(name: &std::ffi::CStr, service: &mut dyn Service) -> io::Result<()>
     rustix::thread::set_name(name)?;
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     let bound_at = listener.local_addr()?.as_pathname().map(|path| path.with_extension("sock"));
+    // The socket is `<exec root>/companions/NAME.sock`.
+    if let Some(socket) = &bound_at
+        && let Some((exec_root, name)) = socket.ancestors().nth(2).zip(socket.file_stem())
+    {
+        crate::crashes::watch(exec_root, &name.to_string_lossy());
+    }
     let mut has_inputs = false;
     while is_called(&listener, service.patience())? {
         let (daemon, _) = listener.accept()?;

@@ -3,6 +3,7 @@
 use skep_model::alerts::Problems;
 use skep_model::backup::{BackupRun, JobResult, SWARM_STATE, Work};
 use skep_model::check::CheckFailure;
+use skep_model::node::NodeDescription;
 use skep_model::overview::Tone;
 use skep_model::resource::{Kind, Resource, Stored};
 use skep_model::stack::{Origin, Revision, Stack};
@@ -106,7 +107,7 @@ fn origin(revision: &Revision) -> String {
     format!(" ({source}by {})", revision.author)
 }
 
-/// Describes the changes that have no event in Docker, but for crashes.
+/// Describes the changes that have no event in Docker, but for the crashes of tasks.
 pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
     let made =
         |kind: &str, subject: &str, (tone, text): (Tone, String)| entry(view, event.at, kind, subject, tone, &text);
@@ -114,16 +115,7 @@ pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
         Object::Task(Some(old), Some(new)) => {
             Vec::from_iter(of_check(view, old, new).map(|news| made("check", &new.service_name, news)))
         }
-        Object::Node(Some(old), Some(new)) => {
-            let (before, now) = (&old.description.engine_version, &new.description.engine_version);
-            let name = &new.description.hostname;
-            let is_upgrade = before != now && !before.is_empty();
-            Vec::from_iter(
-                is_upgrade.then(|| {
-                    made("host", name, (Tone::Idle, format!("Node {name} went from version {before} to {now}")))
-                }),
-            )
-        }
+        Object::Node(Some(old), Some(new)) => of_description(view, event.at, &old.description, &new.description),
         Object::Resource(old, Some(new)) => {
             let old = old.as_deref();
             if let Some((old, new)) = versions::<SiteVerdict>(old, new)
@@ -148,6 +140,23 @@ pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
         }
         _ => Vec::new(),
     }
+}
+
+/// A crash of one of skep's processes has its own time, because the node reports it later.
+fn of_description(view: &View, at: Timestamp, old: &NodeDescription, new: &NodeDescription) -> Vec<TimelineEntry> {
+    let name = &new.hostname;
+    let made = |at: Timestamp, tone: Tone, text: &str| TimelineEntry {
+        node: name.clone(),
+        stack: String::new(),
+        ..entry(view, at, "host", name, tone, text)
+    };
+    let crashes = new.crashes.iter().filter(|crash| !old.crashes.contains(crash));
+    let mut entries = Vec::from_iter(crashes.map(|crash| made(crash.at.min(at), Tone::Bad, &crash.sentence(name))));
+    let (before, now) = (&old.engine_version, &new.engine_version);
+    if before != now && !before.is_empty() {
+        entries.push(made(at, Tone::Idle, &format!("Node {name} went from version {before} to {now}")));
+    }
+    entries
 }
 
 fn versions<'a, K: Kind>(

@@ -90,6 +90,7 @@ impl Server {
             rustix::io::fcntl_setfd(fd, rustix::io::FdFlags::empty())?;
         }
         let resume = file.as_raw_fd().to_string();
+        skep_os::crashes::unwatch();
         let error =
             match c_strings(&[exe, "supervisor", "--exec-root", &exec_root.to_string_lossy(), "--resume", &resume]) {
                 Ok(args) => match nix::unistd::execv(&args[0], &args) {
@@ -98,6 +99,7 @@ impl Server {
                 },
                 Err(error) => error,
             };
+        skep_os::crashes::watch(exec_root, "supervisor");
         for fd in all() {
             let _ = rustix::io::fcntl_setfd(fd, rustix::io::FdFlags::CLOEXEC);
         }

@@ -1,0 +1,31 @@
+//! A process of skep that dies of a signal is reported by the client that lost it, the doctor and the timeline.
+
+use skep_e2e::Lab;
+use skep_e2e::shell::Shell;
+
+#[test]
+fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    let lab = &shell.lab;
+    let doctor = |node: usize| format!("skep lab exec --name $LAB node{node} -- $SKEP doctor | grep ^crashes");
+    shell.says(&doctor(1), " ok ");
+
+    // The deploy watches its service for a minute.
+    shell.write("compose.yaml", "name: shop\nservices: { web: { image: skep/whoami } }");
+    let mut deploy = shell.script(r#"exec "$SKEP" deploy --monitor 60s >log 2>&1"#).spawn().expect("sh runs");
+    shell.soon("cat log", "1/1");
+    lab.on(1, &["sh", "-c", "kill -FPE $(cat /run/skep.pid)"]).ok();
+    shell.soon("cat log", "On node1, skep's daemon process died of SIGFPE");
+    deploy.kill().and_then(|()| deploy.wait()).expect("the deploy ends");
+    shell.says(&format!("{} | grep FAILS", doctor(1)), "skep's daemon process died of SIGFPE");
+    shell.soon("skep timeline node1", "skep's daemon process died of SIGFPE");
+
+    // SIGKILL cannot be caught, and a worker has no timeline of its own.
+    lab.kill_daemon(2);
+    shell.soon("skep timeline node2", "skep's daemon process was killed");
+    shell.says(&doctor(2), "warning");
+
+    lab.lab(&["restart", "node1"]).ok();
+    let listed = shell.sh("curl -sS --unix-socket ${HOST1#unix://} http://d/skep/crashes").ok();
+    assert_eq!(listed.matches("Signal").count(), 1, "an orderly restart is no crash: {listed}");
+}
