@@ -44,6 +44,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::timeline::routes,
         routes::log_search::routes,
         routes::tunnels::routes,
+        routes::connection::routes,
         routes::volume_files::routes,
         routes::volume_homes::routes,
         routes::volume_transfers::routes,

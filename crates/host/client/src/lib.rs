@@ -9,16 +9,19 @@ mod pool;
 mod ssh;
 #[cfg(feature = "tls")]
 mod tls;
+pub mod websocket;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_boxed::boxed;
@@ -27,6 +30,7 @@ use tokio::net::TcpStream;
 
 pub use blocking::BlockingClient;
 pub use pool::Pool;
+pub use ssh::ssh_destination;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -87,6 +91,12 @@ impl Client {
             Some(pool) if self.host.starts_with("ssh://") => pool.await_turn().await,
             _ => None,
         };
+        // A token leads to the dashboard's port, which may be behind a CDN.
+        let needs_websocket = request.headers().contains_key(AUTHORIZATION)
+            && request.headers().get(UPGRADE).is_some_and(|protocol| protocol != "websocket");
+        if needs_websocket && let Some(mut inner) = self.connect_in_websocket(request.headers()).await? {
+            return self.accept(inner.send_request(request).await.map_err(no_answer)?).await;
+        }
         let mut connection = match self.pool.as_ref().and_then(Pool::take) {
             Some(idle) => idle,
             None => self.connect().await?,
@@ -95,6 +105,10 @@ impl Client {
         if let Some(pool) = &self.pool {
             pool.keep(connection);
         }
+        self.accept(response).await
+    }
+
+    async fn accept(&self, response: Response<Incoming>) -> Result<Response<Incoming>, Error> {
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
         }
@@ -107,6 +121,25 @@ impl Client {
         self.connect_within(CONNECT_TIMEOUT).await
     }
 
+    /// Returns `None` if the WebSocket is refused, as by a daemon before 0.4.0.
+    async fn connect_in_websocket(&self, headers: &HeaderMap) -> Result<Option<SendRequest<Body>>, Error> {
+        let mut head = Request::get(websocket::PATH).header(CONNECTION, "Upgrade").header(UPGRADE, "websocket");
+        head = head.header(SEC_WEBSOCKET_VERSION, 13);
+        head = head.header(SEC_WEBSOCKET_KEY, BASE64_STANDARD.encode(rand::random::<[u8; 16]>()));
+        for (name, value) in headers.iter().filter(|(name, _)| [HOST, AUTHORIZATION].contains(name)) {
+            head = head.header(name, value);
+        }
+        let request = head.body(empty());
+        let request = request.map_err(|error| Error::Request { path: websocket::PATH.into(), source: error.into() })?;
+        let response = self.connect().await?.send_request(request).await.map_err(no_answer)?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(None);
+        }
+        let socket = hyper::upgrade::on(response).await.map_err(no_answer)?;
+        let inner = websocket::inner_connection(socket, websocket::Role::Client);
+        begin_http(Box::new(inner)).await.map(Some).map_err(no_answer)
+    }
+
     async fn connect_within(&self, limit: Duration) -> Result<SendRequest<Body>, Error> {
         let opened = tokio::time::timeout(limit, self.open()).await;
         opened
@@ -115,9 +148,7 @@ impl Client {
     }
 
     async fn open(&self) -> Result<SendRequest<Body>, AnyError> {
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(self.stream().await?)).await?;
-        tokio::spawn(connection.with_upgrades());
-        Ok(sender)
+        Ok(begin_http(self.stream().await?).await?)
     }
 
     async fn stream(&self) -> Result<Box<dyn Stream>, AnyError> {
@@ -154,6 +185,12 @@ impl Client {
             None => Error::Refused { status, message: format!("the daemon answered {status}") },
         }
     }
+}
+
+async fn begin_http(stream: Box<dyn Stream>) -> hyper::Result<SendRequest<Body>> {
+    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection.with_upgrades());
+    Ok(sender)
 }
 
 fn no_answer(error: hyper::Error) -> Error {

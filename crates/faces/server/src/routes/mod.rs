@@ -11,6 +11,7 @@ pub(crate) mod backup_runs;
 pub(crate) mod backup_target;
 pub(crate) mod blob_values;
 pub(crate) mod build;
+pub(crate) mod connection;
 pub(crate) mod containers;
 pub(crate) mod contents;
 pub(crate) mod doctor;

@@ -1,6 +1,6 @@
 //! Switches a connection from HTTP to a WebSocket or another protocol.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::extract::Request;
@@ -8,21 +8,26 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+pub(crate) use skep_client::websocket::PING_PERIOD;
 
 use crate::error::{ApiError, Result};
 use crate::extract::header;
 
 /// RFC 6455, section 1.3.
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Keeps proxies from closing a quiet terminal.
-pub(crate) const PING_PERIOD: Duration = Duration::from_secs(25);
 pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 pub(crate) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Answers the requests inside a WebSocket as if they had come from the same client, each with its own credential.
+#[derive(Clone)]
+pub(crate) struct InnerRequests(pub(crate) Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
 
 /// Returns the connection that follows the response, and the response.
 pub(crate) fn upgrade(request: &mut Request, protocol: &'static str) -> Result<(OnUpgrade, Response)> {
