@@ -11,6 +11,7 @@ use skep_api::session::SessionRow;
 use skep_model::access::{Role, check_name};
 
 use crate::api::{Api, decode, escaped};
+use crate::credentials::{BYTE_ORDER_MARK, MAX_KEY_KIB, read_text};
 use crate::format::List;
 use crate::settings::{announce_dashboard, dashboard_url};
 use crate::{complete, time};
@@ -182,8 +183,8 @@ pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()
 
 pub(crate) fn read_password(from_stdin: bool) -> anyhow::Result<String> {
     if from_stdin {
-        let input = std::io::read_to_string(std::io::stdin()).context("cannot read the password")?;
-        return Ok(input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned());
+        let input = read_text(std::io::stdin(), "the password", MAX_KEY_KIB)?;
+        return Ok(input.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches(['\r', '\n']).to_owned());
     }
     ensure!(std::io::stdin().is_terminal(), "there is no terminal to ask for the password: use --password-stdin");
     let password = rpassword::prompt_password("Password: ")?;

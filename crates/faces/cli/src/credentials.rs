@@ -2,7 +2,7 @@
 //! user of a host can read a program's arguments.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -10,7 +10,10 @@ use clap::Args;
 use skep_api::backup::TargetAccess;
 use skep_model::backup::RecoveryKey;
 
-const MAX_FILE_BYTES: u64 = 64 * 1024;
+pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
+pub(crate) const MAX_KEY_KIB: u64 = 64;
+/// Limit of a variable's or a setting's value. The daemon's own limits are lower, and name the setting.
+pub(crate) const MAX_VALUE_KIB: u64 = 4096;
 const S3: &str = "S3";
 const SFTP: &str = "SFTP";
 
@@ -32,7 +35,7 @@ pub(crate) struct Credentials {
     /// File with a private key that has no passphrase
     #[arg(long, value_name = "FILE", help_heading = SFTP)]
     ssh_key_file: Option<PathBuf>,
-    /// The server's public key, as in its /etc/ssh/ssh_host_ed25519_key.pub: 'ssh-ed25519 AAAA…'
+    /// The server's public key: 'ssh-ed25519 AAAA…', or the output of `ssh-keyscan HOST`
     #[arg(long, value_name = "KEY", help_heading = SFTP)]
     host_key: Option<String>,
 }
@@ -69,12 +72,20 @@ pub(crate) fn read_recovery_key(file: &Path) -> anyhow::Result<RecoveryKey> {
 
 /// An empty file is an error, because an empty member of a request keeps the earlier value.
 pub(crate) fn read_secret(file: &Path) -> anyhow::Result<String> {
-    let read = File::open(file).and_then(|opened| io::read_to_string(opened.take(MAX_FILE_BYTES + 1)));
-    let text = read.with_context(|| format!("cannot read {}", file.display()))?;
-    ensure!(text.len() as u64 <= MAX_FILE_BYTES, "{} is not a key: it has more than 64 KiB", file.display());
-    let text = text.trim_start_matches('\u{feff}');
-    ensure!(!text.trim().is_empty(), "{} is empty", file.display());
+    let name = file.display().to_string();
+    let text = read_text(File::open(file).with_context(|| format!("cannot read {name}"))?, &name, MAX_KEY_KIB)?;
+    let text = text.trim_start_matches(BYTE_ORDER_MARK);
+    ensure!(!text.trim().is_empty(), "{name} is empty");
     Ok(text.to_owned())
+}
+
+/// Reads UTF-8 as it is, or UTF-16, which `>` writes in Windows PowerShell.
+pub(crate) fn read_text(source: impl Read, name: &str, max_kib: u64) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    source.take((max_kib << 10) + 1).read_to_end(&mut bytes).with_context(|| format!("cannot read {name}"))?;
+    ensure!(bytes.len() as u64 <= max_kib << 10, "{name} is too large: it has more than {max_kib} KiB");
+    let text = String::from_utf8(bytes).map_or_else(|error| skep_compose::read_text(error.as_bytes()), Some);
+    text.with_context(|| format!("{name} is not text: save it as UTF-8"))
 }
 
 #[cfg(test)]
@@ -99,6 +110,14 @@ mod tests {
         let bucket = "s3:https://s3.example.invalid/backups";
         assert_eq!(keys(bucket, None), ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]);
         assert_eq!(keys(bucket, Some(file.path().to_owned())), ["AWS_ACCESS_KEY_ID", "from-file"]);
+    }
+
+    #[test]
+    fn a_key_is_read_as_windows_saves_it() {
+        let utf16 = Vec::from_iter("\u{feff}one\r\ntwo\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(read_text(&utf16[..], "key", 1).unwrap(), "one\ntwo\n");
+        assert_eq!(read_secret(file_with("\u{feff}one\r\n").path()).unwrap(), "one\r\n");
+        assert!(read_text(&b"\xff\xff"[..], "key", 1).unwrap_err().to_string().contains("is not text"));
     }
 
     #[test]

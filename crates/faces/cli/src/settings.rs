@@ -7,6 +7,7 @@ use skep_api::settings::{Changes, Dashboard, Setting};
 use skep_model::text::plain;
 
 use crate::api::Api;
+use crate::credentials::{BYTE_ORDER_MARK, MAX_VALUE_KIB, read_text};
 use crate::format::List;
 
 pub(crate) const SETTINGS: &str = "/skep/settings";
@@ -56,9 +57,11 @@ pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<(
 
 pub(crate) fn change(argument: &str) -> anyhow::Result<(String, Option<String>)> {
     let (key, value) = argument.split_once('=').context("write each setting as KEY=VALUE")?;
-    let read = |path| std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
+    let read = |path| {
+        read_text(std::fs::File::open(path).with_context(|| format!("cannot read {path}"))?, path, MAX_VALUE_KIB)
+    };
     let value = value.strip_prefix('@').map_or(Ok(value.to_owned()), read)?;
-    Ok((key.to_owned(), Some(value.trim_start_matches('\u{feff}').trim().to_owned())))
+    Ok((key.to_owned(), Some(value.trim_start_matches(BYTE_ORDER_MARK).trim().to_owned())))
 }
 
 pub(crate) async fn dashboard_url(api: &Api) -> anyhow::Result<String> {

@@ -22,7 +22,7 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use crate::api::Api;
-use crate::credentials::{Credentials, read_recovery_key};
+use crate::credentials::{Credentials, MAX_KEY_KIB, read_recovery_key, read_text};
 use crate::system;
 
 #[derive(Subcommand)]
@@ -166,9 +166,11 @@ pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()>
 fn key_header(seal: &SealArgs) -> anyhow::Result<Option<String>> {
     let read = |path: &Option<PathBuf>| {
         let Some(path) = path else { return Ok(String::new()) };
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let name = path.display().to_string();
+        let file = std::fs::File::open(path).with_context(|| format!("cannot read {name}"))?;
+        let text = read_text(file, &name, MAX_KEY_KIB)?;
         match text.trim_end_matches(['\r', '\n']) {
-            "" => bail!("{} is empty", path.display()),
+            "" => bail!("{name} is empty"),
             text => Ok(text.to_owned()),
         }
     };
@@ -227,7 +229,7 @@ async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
     if to_stdout && std::io::stdout().is_terminal() {
         bail!("a backup is binary: name a file, or redirect the output");
     }
-    let response = api.client.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
+    let response = api.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
     if to_stdout {
         let header = receive(response, &mut std::io::stdout().lock()).await?;
         return print_summary(&header, "standard output");
@@ -299,7 +301,7 @@ async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow:
         Frame::data(part)
     });
     let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
-    let answer = api.client.send(request).await?.into_body().collect().await?.to_bytes();
+    let answer = api.send(request).await?.into_body().collect().await?.to_bytes();
     let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
     print_restored(api, &node_id).await;
     Ok(())

@@ -71,13 +71,23 @@ impl TargetAddress {
 
     fn complete_sftp(&self, target: &mut SftpTarget) {
         if !self.ssh_key.is_empty() {
-            // OpenSSH refuses a key without its last line break.
-            target.private_key = Credential::new(format!("{}\n", self.ssh_key.trim()));
+            // OpenSSH refuses a key with CRLF, or without its last line break.
+            target.private_key = Credential::new(format!("{}\n", self.ssh_key.trim().replace('\r', "")));
         }
         if !self.host_key.is_empty() {
-            self.host_key.trim().clone_into(&mut target.host_key);
+            target.host_key = public_key(&self.host_key).unwrap_or_else(|| self.host_key.trim().to_owned());
         }
     }
+}
+
+/// Finds `TYPE KEY` in the line of a `.pub` file, or in lines of `ssh-keyscan` or `known_hosts`, which begin with the
+/// host. A server has several keys, and the strongest is taken.
+fn public_key(text: &str) -> Option<String> {
+    const TYPES: [&str; 3] = ["ssh-ed25519", "ecdsa-sha2-", "ssh-rsa"];
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', '@']));
+    let words = Vec::from_iter(lines.flat_map(str::split_whitespace));
+    let find = |kind: &&str| words.windows(2).find(|pair| pair[0].starts_with(kind) && pair[1].starts_with("AAAA"));
+    TYPES.iter().find_map(find).map(|pair| pair.join(" "))
 }
 
 pub(crate) fn is_same_place(one: &Target, other: &Target) -> bool {
@@ -168,6 +178,23 @@ mod tests {
             let target = address(url).resolve(None).unwrap();
             assert_eq!(target.to_string(), printed);
             assert_eq!(address(printed).resolve(None).unwrap(), target);
+        }
+    }
+
+    #[test]
+    fn ssh_keys_are_taken_as_people_have_them() {
+        let scanned =
+            "# nas.test:23 SSH-2.0-OpenSSH_9.2\n[nas.test]:23 ssh-rsa AAAAr\r\n[nas.test]:23 ssh-ed25519 AAAAe";
+        for host_key in
+            ["ssh-ed25519 AAAAe", "ssh-ed25519 AAAAe root@nas\n", "|1|c2FsdA==|aGFzaA== ssh-ed25519 AAAAe", scanned]
+        {
+            let keys = TargetAddress {
+                ssh_key: "BEGIN\r\nEND\r\n".into(),
+                host_key: host_key.into(),
+                ..address("sftp://me@nas.test/srv")
+            };
+            let Ok(Target::Sftp(target)) = keys.resolve(None) else { panic!("{host_key} is refused") };
+            assert_eq!((target.private_key.expose(), &*target.host_key), ("BEGIN\nEND\n", "ssh-ed25519 AAAAe"));
         }
     }
 

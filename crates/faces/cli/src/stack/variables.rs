@@ -19,6 +19,7 @@ use super::flags::WaitFlags;
 use super::path;
 use crate::api::{Api, refusal};
 use crate::complete;
+use crate::credentials::{BYTE_ORDER_MARK, MAX_VALUE_KIB, read_text};
 use crate::disk::Disk;
 use crate::format::{Format, List};
 use crate::output::{Line, to_stderr};
@@ -163,10 +164,17 @@ fn read_value(name: &str) -> anyhow::Result<String> {
     check_name(name)?;
     let value = match std::io::stdin().is_terminal() {
         true => rpassword::prompt_password(format!("Value of {name}: "))?,
-        false => crate::accounts::read_password(true)?,
+        false => piped_value(&read_text(std::io::stdin(), &format!("the value of {name}"), MAX_VALUE_KIB)?),
     };
     ensure!(!value.is_empty(), "no value was given for {name}; `{name}=` sets an empty one");
     Ok(value)
+}
+
+/// `echo` adds a newline to a single line. Several lines are a file, such as a key, which needs its last newline.
+fn piped_value(text: &str) -> String {
+    let text = text.trim_start_matches(BYTE_ORDER_MARK);
+    let line = text.trim_end_matches(['\r', '\n']);
+    if line.contains('\n') { text.to_owned() } else { line.to_owned() }
 }
 
 async fn unset(api: &Api, stack: &str, flags: UnsetFlags) -> anyhow::Result<u8> {
@@ -192,4 +200,19 @@ async fn submit(api: &Api, stack: &str, mut asked: VariableChange, flags: Releas
         to_stderr(&[Line::text("The services get the change with the next deploy.")]);
     }
     Ok(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piped_file_keeps_its_last_newline_and_a_piped_line_does_not() {
+        for file in ["BEGIN\nkey\nEND\n", "BEGIN\r\nEND\r\n", "one\ntwo"] {
+            assert_eq!(piped_value(file), file);
+        }
+        for line in ["hunter2", "hunter2\n", "\u{feff}hunter2\r\n"] {
+            assert_eq!(piped_value(line), "hunter2");
+        }
+    }
 }

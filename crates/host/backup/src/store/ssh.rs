@@ -82,7 +82,10 @@ impl Ssh {
             return Error::new(ErrorKind::Denied, "the server's host key is not the one in the target's settings");
         }
         if log.contains("Load key") {
-            return Error::new(ErrorKind::Denied, "ssh cannot read the private key, which must have no passphrase");
+            return Error::new(
+                ErrorKind::Denied,
+                "ssh cannot read the private key: it must be whole, and have no passphrase",
+            );
         }
         Error::new(kind_of(&log), log.lines().last().map_or(fallback, |line| line.trim_end_matches('.').to_owned()))
     }
