@@ -121,12 +121,12 @@ async fn pack(api: &Api, container: &str, path: &str, flags: &CopyFlags, tar: &m
 async fn upload(api: &Api, container: &str, folder: &str, is_for_user: bool, tar: File) -> anyhow::Result<()> {
     let path = format!("{}&noOverwriteDirNonDir=1&copyUIDGID={is_for_user}", archive_path(container, folder));
     let frames = ReaderStream::with_capacity(tokio::fs::File::from_std(tar), 64 << 10).map_ok(Frame::data);
-    api.client.send(api.head("PUT", &path).body(StreamBody::new(frames).boxed_unsync())?).await?;
+    api.send(api.head("PUT", &path).body(StreamBody::new(frames).boxed_unsync())?).await?;
     Ok(())
 }
 
 async fn receive(api: &Api, path: &str, mut to: impl Write) -> anyhow::Result<()> {
-    let mut chunks = api.client.send(api.head("GET", path).body(skep_client::empty())?).await?.into_data_stream();
+    let mut chunks = api.send(api.head("GET", path).body(skep_client::empty())?).await?.into_data_stream();
     while let Some(chunk) = chunks.try_next().await? {
         to.write_all(&chunk)?;
     }
@@ -153,12 +153,23 @@ async fn download(api: &Api, container: &str, path: &str, flags: &CopyFlags) -> 
     let mut tar = tempfile::tempfile_in(folder)?;
     receive(api, &archive_path(container, &source), &tar).await?;
     tar.rewind()?;
-    tar::Archive::new(io::BufReader::new(tar)).unpack(&draft)?;
+    unpack(io::BufReader::new(tar), draft.path())?;
 
     let unpacked = draft.path().join(file_name(&source));
     ensure!(given.is_dir() || unpacked.is_dir() || !flags.destination.ends_with('/'), "that folder does not exist");
     let goes_inside = given.is_dir() && !means_content(path);
     merge(&unpacked, &if goes_inside { given.join(file_name(&named)) } else { given })
+}
+
+/// Fails for two names that this disk takes for one, as most Macs do with `A.jpg` and `a.jpg`.
+fn unpack(tar: impl io::Read, folder: &Path) -> anyhow::Result<()> {
+    let mut archive = tar::Archive::new(tar);
+    archive.set_overwrite(false);
+    archive.unpack(folder).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => anyhow::Error::from(error)
+            .context("two files have names that this disk takes for one. Copy to `-`, which writes a tar"),
+        _ => error.into(),
+    })
 }
 
 /// Moves a file or folder, and keeps the other entries of folders that exist. It follows no link.
@@ -170,4 +181,21 @@ fn merge(from: &Path, to: &Path) -> anyhow::Result<()> {
         });
     }
     fs::rename(from, to).with_context(|| format!("cannot replace {}", to.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_file_replaces_another_of_the_same_copy() {
+        let mut tar = tar::Builder::new(Vec::new());
+        for _ in 0..2 {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(1);
+            tar.append_data(&mut header, "a.jpg", &b"x"[..]).unwrap();
+        }
+        let error = unpack(&tar.into_inner().unwrap()[..], tempfile::tempdir().unwrap().path()).unwrap_err();
+        assert!(error.to_string().starts_with("two files have names"), "{error:#}");
+    }
 }
