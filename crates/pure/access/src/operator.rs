@@ -224,6 +224,12 @@ impl<'a> Operator<'a> {
         own.map_or_else(|| self.owns(labels), |key| Err(format!("only an admin may set the label {key}")))
     }
 
+    /// Checks the labels that an operator gives to a volume. Tools find a project's volumes by such labels.
+    pub(crate) fn may_name_owners(&self, labels: &Labels) -> Verdict {
+        let foreign = Boundary { stacks: self.stacks, view: self.view }.foreign_owners(labels).next();
+        foreign.map_or(Ok(()), |(key, owner)| Err(format!("only an admin may set the label {key}={owner}")))
+    }
+
     pub(crate) fn may_create_network(&self, spec: &NetworkSpec) -> Verdict {
         let has_options = spec.driver_options.keys().any(|key| key != "encrypted" && key != MTU_OPTION);
         if spec.driver != "overlay" || spec.ingress || spec.subnet.is_some() || spec.pool6.is_some() || has_options {

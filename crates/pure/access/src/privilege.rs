@@ -393,7 +393,7 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    fn foreign_owners(self, labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
+    pub(crate) fn foreign_owners(self, labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
         let owners = OWNER_LABELS.into_iter().filter_map(|key| labels.get_key_value(key));
         owners.filter(move |(_, owner)| !self.stacks.contains(*owner))
     }

@@ -52,9 +52,8 @@ impl TargetFlags {
 /// `verb` is `copy` or `rename`.
 pub(super) async fn run(api: &Api, verb: &str, CopyArgs { from, to, flags }: CopyArgs) -> anyhow::Result<()> {
     let path = format!("/skep/volumes/{}/{verb}", escaped(&from));
-    let mut lines = crate::api::lines_of(
-        api.client.send(api.request("POST", &path, serde_json::to_vec(&flags.target(&to))?.into())?).await?,
-    );
+    let mut lines =
+        api.lines_of(api.send(api.request("POST", &path, serde_json::to_vec(&flags.target(&to))?.into())?).await?);
     let meter = Meter::default();
     let follow = async {
         while let Ok(Some(line)) = lines.next_line().await {

@@ -87,6 +87,8 @@ fn an_operator_reads_and_fills_only_volumes_of_the_own_stack() {
         forbidden(swarm.transfer(SHOP, Transfer::Copy { from: name.into(), to: to("shop_new") }));
     }
     forbidden(swarm.transfer(SHOP, Transfer::Import(Destination { labels: of_stack("bank"), ..to("shop_new") })));
+    let labels = [("com.docker.compose.project".to_owned(), "bank".to_owned())].into();
+    forbidden(swarm.transfer(SHOP, Transfer::Copy { from: DATA.into(), to: Destination { labels, ..to("shop_new") } }));
     swarm.transfer("operator:blog", Transfer::Import(to("blog_files.pg"))).unwrap();
 }
 

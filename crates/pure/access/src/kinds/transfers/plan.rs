@@ -164,7 +164,7 @@ impl<'a> Planner<'a> {
         }
         labels.extend(to.labels.clone());
         if let Some(operator) = &self.operator {
-            operator.owns(&labels).map_err(Denied::Forbidden)?;
+            operator.owns(&labels).and_then(|()| operator.may_name_owners(&to.labels)).map_err(Denied::Forbidden)?;
             if home_of(view, name).is_none() {
                 labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned());
             }
