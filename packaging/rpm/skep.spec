@@ -7,6 +7,8 @@ License: Apache-2.0
 URL: https://example.invalid/skep
 Recommends: ca-certificates
 Recommends: docker-cli
+Recommends: git-core
+Recommends: openssh-clients
 AutoReqProv: no
 %global __os_install_post %{nil}
 %global debug_package %{nil}

@@ -33,8 +33,8 @@ fn lacking_module(version: Option<&str>, release: &str) -> Option<String> {
             "has DRBD {version}, and skep needs 8.4; unload that module, and remove its package, such as drbd-dkms"
         )),
         None => Some(format!(
-            "lacks the kernel's module drbd; on Ubuntu install the package linux-modules-extra-{release}, and \
-             elsewhere a kernel that has it"
+            "lacks the kernel's module drbd; install the package linux-modules-extra-{release} where it exists, as \
+             up to Ubuntu 25.04, or else a kernel that has the module: a cloud kernel often has not"
         )),
     }
 }
