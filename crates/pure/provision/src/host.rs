@@ -14,8 +14,8 @@ pub const PROBE: &str = include_str!("probe.sh");
 /// The name under which `skep doctor` reports rules that close the proxy's ports.
 pub const WEB_PORTS_CHECK: &str = "firewall for sites";
 /// The beginnings of the names of interfaces that lead only to the host's own containers and virtual machines.
-const INNER_LINKS: [&str; 11] =
-    ["docker", "br-", "virbr", "cni", "skep", "pod-", "podman", "lxcbr", "lxdbr", "incusbr", "flannel"];
+const INNER_LINKS: [&str; 12] =
+    ["docker", "br-", "virbr", "cni", "skep", "ing-", "pod-", "podman", "lxcbr", "lxdbr", "incusbr", "flannel"];
 /// The same for VPNs.
 const VPN_LINKS: [&str; 5] = ["tailscale", "wg", "zt", "tun", "nebula"];
 /// Room for a package and the program in it.

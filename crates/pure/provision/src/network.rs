@@ -232,6 +232,12 @@ mod tests {
     }
 
     #[test]
+    fn the_address_of_the_meshs_own_link_is_not_taken_for_a_public_one() {
+        let host = probed("10.0.0.4 eth0, 250.0.0.2 ing-962a, 172.18.0.1 docker_gwbridge");
+        assert_eq!(host.addresses, [Ipv4Addr::new(10, 0, 0, 4)]);
+    }
+
+    #[test]
     fn only_a_manager_that_is_alone_gets_another_address_and_only_as_the_last_resort() {
         let mut first = probed("203.0.113.1 eth0, 10.19.0.5 eth0, 10.114.0.2 eth1");
         let second = probed("203.0.113.2 eth0, 10.19.0.6 eth0, 10.114.0.3 eth1");

@@ -90,7 +90,7 @@ fn an_interrupted_setup_is_repeated_and_the_same_command_adds_and_replaces_hosts
 /// Runs a script on the first server while its daemon is stopped.
 fn restart_after(shell: &Shell, script: &str) {
     on(shell, 1, &format!("systemctl disable --now skep.service; {script}; systemctl enable --now skep.service"));
-    eventually(LATER, "the manager is back", || shell.lab.on(1, &["skep", "node", "ls"]).stdout.contains("Ready"));
+    eventually(LATER, "the manager is back", || shell.lab.on(1, &["skep", "node", "ls"]).stdout.contains("leader"));
 }
 
 /// Gives the first server a name server on this machine. It knows every name, until it is told to know none.
