@@ -65,7 +65,7 @@ fn containers_of_a_bridge_network_speak_ipv6() {
         assert!(own.starts_with("fd") && own.ends_with("::2"), "{own}");
     }
     lab.docker(1, "run -d --name four busybox sleep 1000").ok();
-    assert_eq!(place(&lab, "four", "GlobalIPv6Address"), "");
+    assert_eq!(place(&lab, "four", "GlobalIPv6PrefixLen"), "0");
     let addresses = lab.docker(1, "exec four ip -6 addr show dev eth0").ok();
     assert_eq!(addresses, "", "no IPv6 on a network without it");
     lab.docker(1, "run --rm --network six --ip6 fd00:c::1 busybox true").fails("");
