@@ -1,8 +1,12 @@
 //! Behaviour that client libraries and tools rely on, and the docker command does not show.
 
 mod answers;
+mod docker_29;
 mod generator;
+mod image_commands;
+mod image_sequences;
 mod requests;
+mod unusual_values;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

@@ -36,10 +36,9 @@ const ACCEPTED_HERE: &[&str] = &[
     "can't be used with dnsrr mode",
     // Docker's services have no image mounts.
     "invalid MountType: \"image\"",
-    // skep looks at the image's files and the network's subnets when the container starts.
+    // skep looks at the image's files when the container starts.
     "Cannot mkdir",
     "cannot mount volume over existing file",
-    "no configured subnet or ip-range contain the IP address 198.",
 ];
 
 /// Parts of skep's errors for requests that dockerd accepts, only to ignore the setting or to fail at the start.
@@ -55,20 +54,16 @@ const REFUSED_HERE: &[&str] = &[
     "Minimum memoryswap limit",
     "expected u16",
     "type \"image\": No such image",
-    "expected an array of length 2",
     "quota size requested",
     "invalid network scope",
     "invalid vxlan id",
-    "mac-address and the network mode",
-    "on a network without IPv6",
     "TaskSpec: update-",
     "stop-grace-period cannot be negative",
     "EndpointSpec: invalid",
-    "invalid PortConfig protocol",
-    "invalid PublishMode",
-    "Unsupported isolation",
-    "invalid seccomp mode",
-    "invalid AppArmor mode",
+    "Unsupported isolation: \"hyperv\"",
+    // Docker 29 refuses them, too.
+    "is not an IP address",
+    "invalid IP address: nonsense",
 ];
 
 /// dockerd's answer to a request.
