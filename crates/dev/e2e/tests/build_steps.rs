@@ -15,6 +15,7 @@ fn mounts_leave_nothing_in_the_image() {
         context.on_busybox(steps, "").ok();
         assert_eq!(context.run("ls /"), "bin dev etc f group proc root sys tmp usr var");
         assert!(!context.path("n").exists());
+        context.on_busybox("WORKDIR /t/src\nRUN --mount=type=tmpfs,target=/t touch n && test -e /t/src/n", "").ok();
         if !context.lab.is_dockerd() {
             context
                 .build("FROM scratch\nCOPY --from=busybox /bin/busybox /\nRUN [\"/busybox\", \"true\"]", "-t bare")

@@ -107,3 +107,59 @@ fn logs_of_a_service_have_the_details_that_its_log_options_name() {
         lab.docker(1, "service logs --details once").stdout.contains("K=v said")
     });
 }
+
+#[test]
+fn a_working_directory_in_a_mount_is_created_and_never_outside_the_container() {
+    let lab = Lab::host(&[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let (shared, outside) = (folder.path().join("shared"), folder.path().join("outside"));
+    for path in [&shared, &outside] {
+        std::fs::create_dir(path).expect("a folder");
+    }
+    let run = |flags: &str| {
+        let line = format!("run --rm --net none {flags} busybox sh -c");
+        lab.docker_words(1, &[Vec::from_iter(line.split(' ')), vec!["echo $(pwd -P; stat -c %u:%g:%a . ..)"]].concat())
+    };
+    run("-v workspace:/ci -w /ci/used").ok();
+    // conformance: works | docker run --workdir in a volume, bind mount or tmpfs | it is created, and root owns it
+    for mount in ["-v workspace:/ci".to_owned(), format!("-v {}:/ci", shared.display()), "--tmpfs /ci".to_owned()] {
+        let flags = format!("{mount} --read-only --user 1000:1000 -w /ci/src/shop");
+        assert_eq!(run(&flags).ok(), "/ci/src/shop 0:0:755 0:0:755", "{mount}");
+    }
+    run("-v workspace:/ci:ro -w /ci/other").fails("read-only file system");
+
+    std::os::unix::fs::symlink(&outside, shared.join("absolute")).expect("a link");
+    std::os::unix::fs::symlink("../outside", shared.join("relative")).expect("a link");
+    for link in ["absolute", "relative"] {
+        run(&format!("-v {}:/ci -w /ci/{link}/made", shared.display()));
+    }
+    assert_eq!(std::fs::read_dir(&outside).expect("a folder").count(), 0);
+}
+
+#[test]
+fn parameters_of_requests_on_images_are_carried_out_or_refused() {
+    let lab = Lab::host(&[]);
+    let status = |method: &str, path: &str| lab.api(method, &format!("/v1.51/images/{path}"), &Value::Null).0;
+    let foreign = "%7B%22os%22:%22linux%22,%22architecture%22:%22s390x%22%7D";
+    // conformance: works | docker rmi --platform | an image has one platform; another one is refused
+    assert_eq!(status("DELETE", &format!("busybox?force=1&platforms={foreign}")), 404);
+    assert_eq!(status("DELETE", "busybox?platforms=%7B%7D"), 400);
+    assert_eq!(status("GET", &format!("busybox/json?manifests=1&platform={foreign}")), 400);
+    assert_eq!(status("POST", "busybox/tag?repo=shop:1&tag=2"), 201);
+    let shown = lab.api("GET", "/v1.51/images/shop:2/json", &Value::Null).1;
+    assert_eq!(shown["RepoTags"], json!(["busybox:latest", "shop:2"]));
+    assert_eq!(["Hostname", "OnBuild"].map(|name| shown["Config"].get(name).is_some()), [false, true]);
+    let usage = |path: &str| {
+        let listed =
+            lab.api("GET", &format!("{path}&filters=%7B%22reference%22:%7B%22shop%22:true%7D%7D"), &Value::Null).1;
+        [&listed[0]["Containers"], &listed[0]["SharedSize"]].map(Value::as_i64)
+    };
+    assert_eq!(usage("/v1.51/images/json?all=0"), [Some(0), Some(-1)]);
+    assert_eq!(usage("/v1.50/images/json?shared-size=1"), [Some(-1), Some(0)]);
+    if lab.is_dockerd() {
+        return;
+    }
+    assert_eq!(lab.api("GET", "/v1.54/images/json?identity=1", &Value::Null).0, 400);
+    let twice = format!("/v1.55/images/busybox/attestations?platform={foreign}&platform={foreign}");
+    assert_eq!(lab.api("GET", &twice, &Value::Null).0, 400);
+}

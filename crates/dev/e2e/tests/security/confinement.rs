@@ -61,13 +61,14 @@ services:
     labels: [skep.userns=true]
     volumes: ['site:/www', 'uploads:/www/content/uploads', './key:/www/conf/key:ro', 'uploads:/cache/a/b']
     tmpfs: [/cache]
+    working_dir: /www/src/app
     pre_start: [{command: grep 65535 /proc/self/uid_map}, {command: grep 65535 /proc/self/uid_map, per_replica: true}]
 volumes: {site: , uploads: }";
     let Some(shell) = swarm(1, 0) else { return };
     let blog = Project::new(&shell, "blog", BLOG);
     blog.write("key", "word");
     blog.deploy(0);
-    blog.inside("web", "touch /www/content/new /www/conf/new /cache/a/new");
+    blog.inside("web", "touch /www/content/new /www/conf/new /cache/a/new new ../new");
     assert_eq!(
         shell
             .sh(&format!("find {} -xdev -uid 65535 ! -path '*/work/*' ! -name work", shell.lab.data_root(1).display()))

@@ -95,6 +95,7 @@ pub(super) fn security(engine: &Engine, host: &HostConfig, capabilities: u64, pr
         propagation: Vec::new(),
         sealed: Vec::new(),
         rlimits: limits::rlimits(&defaults.ulimits(&host.ulimits))?,
+        working_dir: None,
     })
 }
 

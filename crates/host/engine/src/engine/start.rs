@@ -28,7 +28,7 @@ use crate::spec::mounts::SpecMount;
 use crate::spec::user::ResolvedUser;
 use crate::spec::{self, Namespace, SpecInput, cdi, devices};
 use crate::supervisor::client::Launched;
-use crate::supervisor::protocol::{Launch, Security, UserNamespace};
+use crate::supervisor::protocol::{Launch, Security, UserNamespace, WorkingDir};
 use crate::volume::{Access, MissingDisk, Populate};
 
 impl Engine {
@@ -469,8 +469,9 @@ impl Preparation {
         };
         user.additional_gids.extend(&edits.additional_gids);
         self.mounts.extend(edits.mounts());
+        // As in Docker, the image gets it even if a mount covers it.
         let working_dir = spec::working_dir(&record.config.working_dir);
-        root.create_dir_all(Path::new(working_dir))
+        root.create_dir_all(&root.mount_point(Path::new(working_dir)))
             .map_err(EngineError::file("failed to create the working directory", working_dir))?;
         self.network_files()?;
         self.secret_files(&root)?;
@@ -527,6 +528,11 @@ impl Preparation {
         });
         edits.add_hooks(&mut spec);
         let first_id = self.confine(&mut spec, &mut security, root)?;
+        if working_dir != "/" && engine.connection()?.makes_working_dirs() {
+            spec["process"]["cwd"] = "/".into();
+            let path = skep_model::path::clean(working_dir).into();
+            security.working_dir = Some(WorkingDir { path, root_id: first_id });
+        }
         let text = serde_json::to_vec(&spec)
             .map_err(|e| EngineError::Internal(format!("failed to encode the runtime spec: {e}")))?;
         std::fs::create_dir_all(&bundle)

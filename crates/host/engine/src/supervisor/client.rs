@@ -87,6 +87,7 @@ struct Shared {
     seals: AtomicBool,
     reads_variables: AtomicBool,
     has_user_namespaces: AtomicBool,
+    makes_working_dirs: AtomicBool,
     freezes: AtomicBool,
 }
 
@@ -115,6 +116,7 @@ impl Connection {
             seals: AtomicBool::new(false),
             reads_variables: AtomicBool::new(false),
             has_user_namespaces: AtomicBool::new(false),
+            makes_working_dirs: AtomicBool::new(false),
             freezes: AtomicBool::new(false),
         });
         let (known_tx, mut known_rx) = mpsc::unbounded_channel();
@@ -134,11 +136,15 @@ impl Connection {
     /// Returns the supervisor's process id.
     async fn hello(&self) -> Result<i32> {
         match self.request(Op::Hello).await? {
-            (Answer::Hello { pid, seals, freezes, reads_variables, has_user_namespaces, .. }, _) => {
+            (
+                Answer::Hello { pid, seals, freezes, reads_variables, has_user_namespaces, makes_working_dirs, .. },
+                _,
+            ) => {
                 self.shared.freezes.store(freezes, Ordering::Relaxed);
                 self.shared.seals.store(seals, Ordering::Relaxed);
                 self.shared.reads_variables.store(reads_variables, Ordering::Relaxed);
                 self.shared.has_user_namespaces.store(has_user_namespaces, Ordering::Relaxed);
+                self.shared.makes_working_dirs.store(makes_working_dirs, Ordering::Relaxed);
                 Ok(pid)
             }
             _ => Err(lost()),
@@ -156,6 +162,10 @@ impl Connection {
 
     pub(crate) fn has_user_namespaces(&self) -> bool {
         self.shared.has_user_namespaces.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn makes_working_dirs(&self) -> bool {
+        self.shared.makes_working_dirs.load(Ordering::Relaxed)
     }
 
     /// Returns whether the supervisor supports [`Self::freeze`].

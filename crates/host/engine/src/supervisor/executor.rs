@@ -96,6 +96,15 @@ impl SkepExecutor {
         let empty = Vec::new();
         let args = process.args().as_ref().unwrap_or(&empty);
         let env = process.env().as_ref().unwrap_or(&empty);
+        for (from, to) in &self.security.moved {
+            rustix::mount::mount_move(from, to).map_err(|e| failed(&format!("error mounting {to}"), &e))?;
+        }
+        if let Some(wanted) = &self.security.working_dir {
+            super::working_dir::enter(wanted).map_err(|e| {
+                let errno = nix::errno::Errno::from_raw(e.raw_os_error().unwrap_or(libc::EIO));
+                failed(&format!("error creating the working directory {}", wanted.path.display()), &describe(errno))
+            })?;
+        }
         let command = args.first().ok_or_else(|| failed("spec", &"no command"))?;
         let path = look_up(command, env)?;
         let c_string = |text: &str| CString::new(text).map_err(|e| failed("argument", &e));
@@ -103,9 +112,6 @@ impl SkepExecutor {
         let env = env.iter().map(|e| c_string(e)).collect::<Result<Vec<_>, _>>()?;
         let path = CString::new(path.as_os_str().as_bytes()).map_err(|e| failed("path", &e))?;
 
-        for (from, to) in &self.security.moved {
-            rustix::mount::mount_move(from, to).map_err(|e| failed(&format!("error mounting {to}"), &e))?;
-        }
         for (path, word) in &self.security.propagation {
             let flags = crate::volume::propagation(word).ok_or_else(|| failed("mount propagation", word))?;
             rustix::mount::mount_change(path, flags)

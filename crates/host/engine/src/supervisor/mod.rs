@@ -16,6 +16,7 @@ pub(crate) mod helper;
 pub(crate) mod packet;
 pub(crate) mod placement;
 mod server;
+mod working_dir;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

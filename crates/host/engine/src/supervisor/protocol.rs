@@ -111,6 +111,17 @@ pub struct Security {
     /// [`Answer::Hello`]).
     pub sealed: Vec<String>,
     pub rlimits: Vec<Rlimit>,
+    /// Replaces the spec's `cwd`, which libcontainer enters but does not create. Only for a supervisor that supports it
+    /// (see [`Answer::Hello`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub working_dir: Option<WorkingDir>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkingDir {
+    pub path: std::path::PathBuf,
+    /// The host's id of the container's root, who owns the folders that are created.
+    pub root_id: u32,
 }
 
 pub use crate::cgroup::Freezer;
@@ -135,6 +146,9 @@ pub enum Answer {
         /// True if the supervisor supports [`Launch::user_namespace`].
         #[serde(default)]
         has_user_namespaces: bool,
+        /// True if the supervisor supports [`Security::working_dir`].
+        #[serde(default)]
+        makes_working_dirs: bool,
     },
     /// Comes with the descriptors that [`Stdio`] names.
     Started {

@@ -354,6 +354,7 @@ impl Server {
             freezes: true,
             reads_variables: true,
             has_user_namespaces: true,
+            makes_working_dirs: true,
         };
         self.answer(seq, hello, Vec::new());
     }

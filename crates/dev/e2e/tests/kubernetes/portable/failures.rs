@@ -18,7 +18,9 @@ fn a_pod_shows_why_it_has_ended_and_any_user_writes_the_termination_log() {
     let hook = "command: [sleep, 1d], lifecycle: {postStart: {exec: {command: ['false']}}}";
     let probe = "command: [sleep, 1d], startupProbe: {periodSeconds: 1, exec: {command: ['false']}}";
     let key = "env: [{name: A, valueFrom: {configMapKeyRef: {name: kube-root-ca.crt, key: absent}}}]";
+    let folder = "command: [pwd], workingDir: /ci/src/shop, volumeMounts: [{name: ci, mountPath: /ci}]";
     let cases = [
+        ("folder", folder, "volumes: [{name: ci, emptyDir: {}}]", "Succeeded 0", "Completed"),
         ("code", "command: [sh, -c, exit 3]", "", "Failed 3", "Error"),
         ("program", "command: [absent]", "", "Failed 128", "StartError"),
         ("init", "command: ['true']", init, "Failed 4", "Init:Error"),
@@ -34,4 +36,10 @@ fn a_pod_shows_why_it_has_ended_and_any_user_writes_the_termination_log() {
         cluster.soon(&format!("kubectl get pod {name} | xargs"), &format!("{name} 0/1 {column} 0"));
     }
     assert_eq!(cluster.sh("kubectl logs files").ok(), "640:5");
+    // A kubelet shows an empty log.
+    if cluster.is_skep {
+        cluster.sh("kubectl logs program").fails("executable file not found");
+    }
+    assert_eq!(cluster.sh("kubectl logs folder").ok(), "/ci/src/shop");
+    cluster.sh("kubectl logs key").fails("is waiting to start: CreateContainerConfigError");
 }

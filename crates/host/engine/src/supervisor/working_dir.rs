@@ -1,0 +1,31 @@
+//! Creates and enters a container's working directory, once its mounts are complete. It may lie in one of them.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::OFlags;
+
+use super::protocol::WorkingDir;
+use crate::rootfs::RootDir;
+
+/// Runs in the container, as its user and with all capabilities. The process still has descriptors of the host, and
+/// may see the host's processes. [`RootDir`] follows none of their links in `/proc`.
+pub(super) fn enter(wanted: &WorkingDir) -> std::io::Result<()> {
+    let root = RootDir::open(Path::new("/"))?;
+    let path = root.mount_point(&wanted.path);
+    let missing: Vec<&Path> = path.ancestors().take_while(|folder| root.directory(folder).is_err()).collect();
+    if !missing.is_empty() {
+        root.create_dir_all(&path)?;
+    }
+    // Root owns them, as with runc. A file server may refuse that, and the container can start all the same.
+    for folder in missing {
+        let _ = give_to_root(&root, folder, wanted.root_id);
+    }
+    Ok(rustix::process::fchdir(root.directory(&path)?)?)
+}
+
+fn give_to_root(root: &RootDir, folder: &Path, root_id: u32) -> std::io::Result<()> {
+    let folder = std::fs::File::from(root.open_inside(folder, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)?);
+    let inherits_group = folder.metadata()?.mode() & libc::S_ISGID != 0;
+    std::os::unix::fs::fchown(&folder, Some(root_id), (!inherits_group).then_some(root_id))
+}
