@@ -212,6 +212,9 @@ async fn open_tls(
     let mut server = server.ok_or(ConnectionError::NoTlsConfiguration)?.clone();
     if is_dashboard && let Some(own) = host_certificate(table, client, &server_name) {
         Arc::make_mut(&mut server).cert_resolver = own;
+    } else if table.plan.awaits_secrets {
+        // A client that gets no answer tries again. One that gets the default certificate warns of an attack.
+        return Err(ConnectionError::NoCertificatesYet);
     }
     if relay.is_some() {
         // The proxy does not know the task's protocols. The client's last choice is its most conservative.

@@ -107,6 +107,8 @@ pub(crate) enum ConnectionError {
     ChallengeAnswered,
     #[error("there is no TLS configuration for the connection")]
     NoTlsConfiguration,
+    #[error("the certificates are not loaded yet")]
+    NoCertificatesYet,
     #[error("the router refuses the client")]
     ClientRefused,
     #[error("the client has its share of the connections")]

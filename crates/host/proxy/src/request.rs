@@ -151,6 +151,7 @@ fn admit(Exchange { table, client, .. }: &Exchange<'_>, router: Option<usize>) -
     let found = router.and_then(|router| Some((router, config.routers[router].service?)));
     let refusal = match client.side {
         Side::Pods if client.caller.is_empty() => StatusCode::SERVICE_UNAVAILABLE,
+        Side::Public if table.plan.awaits_secrets => StatusCode::SERVICE_UNAVAILABLE,
         Side::Public | Side::Pods => StatusCode::NOT_FOUND,
         Side::Tasks | Side::Peers | Side::PodPeers => StatusCode::FORBIDDEN,
     };

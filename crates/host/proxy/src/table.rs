@@ -30,6 +30,8 @@ pub struct Plan {
     pub config: Arc<Config>,
     pub endpoints: Endpoints,
     pub secrets: Vec<Secret>,
+    /// True after a boot, until a manager has sent the certificates and the files that routes are made from.
+    pub awaits_secrets: bool,
     /// Ports of the host that the proxy may open. A public entry point on any other port does not listen.
     pub ports: BTreeSet<u16>,
     pub hostname: String,

@@ -105,6 +105,13 @@ impl Strays {
         }
     }
 
+    pub(crate) fn timers(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        self.0.values_mut().filter_map(|stray| match &mut stray.removal {
+            Removal::RetryAt(at) => Some(at),
+            Removal::NotAsked | Removal::UnderWay => None,
+        })
+    }
+
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         let retry = |stray: &Stray| match stray.removal {
             Removal::RetryAt(at) => Some(at),

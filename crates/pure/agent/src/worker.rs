@@ -48,6 +48,8 @@ pub struct Worker {
     /// Names of each task's volumes that have a home.
     homed: BTreeMap<TaskId, BTreeSet<String>>,
     plain_writers: Vec<PlainWriter>,
+    /// The time of the host's boot, as the wall clock last implied it.
+    booted_at: Option<Timestamp>,
 }
 
 impl Worker {
@@ -68,6 +70,7 @@ impl Worker {
     }
 
     fn follow(&mut self, set: &AssignmentSet, now: Now, out: &mut Effects) {
+        self.follow_clock(now);
         self.start_first.clone_from(&set.start_first);
         self.homes.clone_from(&set.homes);
         self.homed.clone_from(&set.homed);
@@ -106,6 +109,16 @@ impl Worker {
         self.decide(now, out);
     }
 
+    /// Moves the timers with a wall clock that was set, so that no retry waits for months and no grace period is cut.
+    fn follow_clock(&mut self, now: Now) {
+        let booted_at = now.wall.minus(now.since_boot);
+        let Some(before) = self.booted_at.replace(booted_at) else { return };
+        if before.is_ahead_of(booted_at) || booted_at.is_ahead_of(before) {
+            let timers = self.machines.values_mut().flat_map(TaskMachine::timers).chain(self.strays.timers());
+            timers.for_each(|at| *at = booted_at.plus(at.since(before)));
+        }
+    }
+
     fn add(&mut self, task: &Task, out: &mut Effects) {
         let mut machine = TaskMachine::new(task.clone());
         let mut effects = Vec::new();
@@ -118,6 +131,7 @@ impl Worker {
 
     /// Passes the result of an effect, or an event of a container, to the task's machine. Unknown tasks are skipped.
     pub fn handle(&mut self, id: &TaskId, event: TaskEvent, now: Now, out: &mut Effects) {
+        self.follow_clock(now);
         if let TaskEvent::Removed(result) = &event {
             self.strays.removed(id, result.is_ok(), now.wall);
         }
@@ -137,6 +151,7 @@ impl Worker {
 
     /// Removes strays, evicts the tasks that must give way, and starts those that may.
     fn decide(&mut self, now: Now, out: &mut Effects) {
+        self.follow_clock(now);
         if self.is_told {
             out.extend(self.strays.due(now.wall).into_iter().map(|id| (id, Effect::RemoveStray)));
         }
@@ -198,6 +213,7 @@ impl Worker {
 
     /// Wakes every machine whose time has come.
     pub fn due(&mut self, now: Now, out: &mut Effects) {
+        self.follow_clock(now);
         let due = |m: &TaskMachine| m.wake_at().is_some_and(|at| at <= now.wall);
         let ids: Vec<_> = self.machines.iter().filter(|(_, m)| due(m)).map(|(id, _)| id.clone()).collect();
         for id in ids {

@@ -180,7 +180,7 @@ impl Keeper {
         self.renewals.forget_stale(view, &wanted);
         self.outages.retain(|_, end| facts.now < *end && *end <= facts.now.plus(MAX_OUTAGE));
         let may_be_due = |name: &str, issuer: &Issuer| {
-            self.due_at(name, issuer, &held) <= facts.now || self.renewals.is_unknown(view, name, issuer)
+            self.due_at(name, issuer, &held, facts.now) <= facts.now || self.renewals.is_unknown(view, name, issuer)
         };
         let mut decision = Decision {
             cleanup: unneeded(view, &wanted, &held, may_be_due, facts.now),
@@ -194,13 +194,13 @@ impl Keeper {
         decision.inquiries = inquiries;
         decision.wake(next_inquiry);
 
-        let mut usage = Usage::of(view, &held);
+        let mut usage = Usage::of(view, &held, facts.now);
         for order in self.acme_orders.values() {
             usage.reserve(view, &order.name, &order.issuer, facts.now);
         }
         let timed = wanted.into_iter().filter(|(name, _)| !self.is_proving(name)).map(|(name, issuer)| {
-            let renewal = self.due_at(&name, &issuer, &held);
-            let retry = retry_at(view, &name, &issuer);
+            let renewal = self.due_at(&name, &issuer, &held, facts.now);
+            let retry = retry_at(view, &name, &issuer, facts.now);
             let is_port_taken =
                 matches!(&issuer, Issuer::Acme(Resolver { challenge, .. }) if lacks_port(challenge, facts));
             let port_check = is_port_taken.then(|| facts.now.plus(PORT_PAUSE));
@@ -230,10 +230,11 @@ impl Keeper {
     }
 
     /// Returns when a name needs its next certificate: as its authority suggests, or else by its lifetime.
-    fn due_at(&self, name: &str, issuer: &Issuer, held: &[Held<'_>]) -> Timestamp {
-        let own = held.iter().find(|held| held.is_issued_as(name));
+    fn due_at(&self, name: &str, issuer: &Issuer, held: &[Held<'_>], now: Timestamp) -> Timestamp {
+        let usable = || held.iter().filter(|held| !held.is_misdated(now));
+        let own = usable().find(|held| held.is_issued_as(name));
         let suggested = own.and_then(|own| self.renewals.renew_at(name, &own.validity));
-        let others = held.iter().filter(|held| suggested.is_none() || !held.is_issued_as(name));
+        let others = usable().filter(|held| suggested.is_none() || !held.is_issued_as(name));
         due_at(name, issuer, others.map(|held| &held.validity)).max(suggested.unwrap_or_default())
     }
 
@@ -337,7 +338,7 @@ pub fn outcome(
 
 fn failed_order(earlier: Option<&FailedOrder>, Refusal { error, retry_after }: Refusal, now: Timestamp) -> FailedOrder {
     FailedOrder {
-        count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),
+        count: failure_that_counts(earlier, now).map_or(1, |earlier| earlier.count.saturating_add(1)),
         error: error.replace(char::is_control, " ").chars().take(MAX_ERROR_LENGTH).collect(),
         at: now,
         retry_after: retry_after.map(|pause| now.plus(pause.min(MAX_RETRY_AFTER))),
@@ -355,12 +356,17 @@ fn check_new(order: &Order, bundle: String, facts: Facts<'_>) -> Result<String, 
 }
 
 /// Returns the time of the next attempt if the last order at this authority has failed.
-fn retry_at(view: &View, name: &str, issuer: &Issuer) -> Option<Timestamp> {
+fn retry_at(view: &View, name: &str, issuer: &Issuer, now: Timestamp) -> Option<Timestamp> {
     let stored = view.get::<Certificate>(name)?;
     // Older releases did not record which authority had failed.
     let is_same_authority = stored.spec.issuer.is_empty() || stored.spec.issuer == issuer.name();
     let failure = stored.status.failure.as_ref().filter(|_| is_same_authority)?;
-    Some(next_try(failure))
+    failure_that_counts(Some(failure), now).map(next_try)
+}
+
+/// A failure under a clock that was ahead holds back no order.
+fn failure_that_counts(failure: Option<&FailedOrder>, now: Timestamp) -> Option<&FailedOrder> {
+    failure.filter(|failure| !failure.at.is_ahead_of(now))
 }
 
 fn next_try(failure: &FailedOrder) -> Timestamp {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 use skep_model::automation::{AutomationRecord, Feature};
 use skep_model::resource::{Resource, ResourceKey};
@@ -86,6 +87,11 @@ impl Plan {
     /// Latest time on this leader's clock at which `moment` can have been, whichever leader wrote it.
     pub(crate) fn at_the_latest(&self, moment: Timestamp) -> Timestamp {
         if moment > self.now { self.steady_since } else { moment.max(self.steady_since) }
+    }
+
+    /// See [`skep_model::clock::removal_time`].
+    pub(crate) fn removal_time(&self, due: Timestamp, kept_for: Duration) -> Timestamp {
+        skep_model::clock::removal_time(due, kept_for, self.steady_since)
     }
 
     /// Has the leader decide about the present [`Part`] again at this time.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_model::access::{EndedSession, OpenSession};
 use skep_model::alerts::Silence;
+use skep_model::clock::DOUBT;
 
 use crate::dirty::Dirty;
 use crate::plan::Plan;
@@ -24,13 +25,14 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
 /// Removes the records of a session once its cookie has expired.
 fn forget_ended_sessions(plan: &mut Plan) {
     let view = plan.view().clone();
-    let now = plan.now();
-    let expired = view.all::<EndedSession>().filter(|ended| ended.spec.0.plus(CLOCK_MARGIN) <= now);
+    let is_past = |end| plan.removal_time(end, DOUBT) <= plan.now();
+    let expired = view.all::<EndedSession>().filter(|ended| is_past(ended.spec.0.plus(CLOCK_MARGIN)));
     let over = view
         .all::<OpenSession>()
-        .filter(|open| open.spec.ends <= now)
+        .filter(|open| is_past(open.spec.ends))
         .filter_map(|open| view.delete::<OpenSession>(open.name));
-    for removal in expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)).chain(over) {
+    let removals = Vec::from_iter(expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)).chain(over));
+    for removal in removals {
         plan.push(removal);
     }
 }
@@ -38,7 +40,7 @@ fn forget_ended_sessions(plan: &mut Plan) {
 fn forget_ended_silences(plan: &mut Plan) {
     let view = plan.view().clone();
     for silence in view.all::<Silence>() {
-        if plan.has_come(silence.spec.until)
+        if plan.has_come(plan.removal_time(silence.spec.until, DOUBT))
             && let Some(removal) = view.delete::<Silence>(silence.name)
         {
             plan.push(removal);
@@ -69,5 +71,14 @@ mod tests {
             Vec::from_iter(world.view().all::<EndedSession>().map(|ended| ended.name)),
             ["just-expired", "open"]
         );
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_does_not_undo_a_sign_out() {
+        let mut world = World::new(1);
+        world.apply(vec![Change::Migrate]);
+        world.apply(vec![world.view().put(Resource::new("ended", EndedSession(world.now.plus(DOUBT))))]);
+        world.set_clock(world.now.plus(DOUBT * 182));
+        assert_eq!(world.view().all::<EndedSession>().count(), 1);
     }
 }

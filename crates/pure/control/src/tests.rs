@@ -29,6 +29,7 @@ mod jobs;
 mod life;
 mod properties;
 mod updates;
+mod wrong_clock;
 
 #[derive(Default)]
 pub(crate) struct Host {

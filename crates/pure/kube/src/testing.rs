@@ -224,7 +224,7 @@ impl Cluster {
         if !changes.is_empty() {
             self.commit(changes);
         }
-        if let Some((_, deletion)) = verbs::sweep(self.view(), self.now, &Default::default()) {
+        if let Some((_, deletion)) = verbs::sweep(self.view(), self.now, START, &Default::default()) {
             self.ask(&Caller::OWNER, &deletion).unwrap();
         }
         self.view().index() > before.index()

@@ -163,6 +163,9 @@ pub struct SpentCopy {
 }
 
 impl SpentCopy {
+    /// The `kept_until` of a copy that is of no use. It goes as soon as the home has the data.
+    pub const AT_ONCE: Timestamp = Timestamp::ZERO;
+
     /// A copy whose data is elsewhere, or was replaced on purpose.
     pub fn for_a_day(node: NodeId, marker: &Marker, now: Timestamp) -> Self {
         Self { node, key: marker.key(), kept_until: Some(now.plus(SPENT_KEPT)) }

@@ -95,9 +95,15 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         }
     }
     for (name, start, end) in certificates {
+        let has_begun = |start: &Timestamp| !start.is_ahead_of(now);
+        let mut of_name = certificates.iter().filter(|(other, ..)| other == name);
+        if !of_name.clone().any(|(_, start, _)| has_begun(start)) {
+            let text = format!("The certificate for {name} is not valid before {start}. Check the managers' clocks.");
+            add("certificate-early", name, text);
+        }
         // Renewal starts when at least a quarter of the time is left.
         let is_ending = end.since(now) <= (end.since(*start) / 4).min(Duration::from_hours(14 * 24));
-        if is_ending && !certificates.iter().any(|(other, _, later)| other == name && later > end) {
+        if is_ending && !of_name.any(|(_, _, later)| later > end) {
             add("certificate-ending", name, format!("The certificate for {name} ends at {end}."));
         }
     }
@@ -321,6 +327,15 @@ mod tests {
         assert_eq!(firing(Alerts::default(), "xx.xxxx..x...."), ".....xxxxxxx..");
         let sent = SentAlerts([("mail".into(), [Default::default()].into())].into());
         assert_eq!(firing(Alerts::resume(&sent), ".xx..."), "xxxxx.");
+    }
+
+    #[test]
+    fn a_certificate_that_has_not_begun_alerts_unless_another_serves() {
+        let day = |days: i64| Timestamp::from_secs(days * 86_400);
+        let held = [("early", 180, 210), ("next", 5, 95), ("next", -10, 80)];
+        let held = held.map(|(name, start, end)| (name.into(), day(start), day(end)));
+        let found = problems(&Overview::default(), &held, &Settings::default(), day(0));
+        assert_eq!(Vec::from_iter(found.keys()), ["certificate-early/early", NO_LEADER]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+use skep_model::clock::DOUBT;
 use skep_model::usage::Usage;
 
 const HOUR: Tier = Tier { step: 30, points: 120 };
@@ -14,6 +15,8 @@ const MONTH: Tier = Tier { step: 3600, points: 720 };
 const MAX_MONTHS: usize = 1000;
 /// A series has 5.6 KiB, so this is 14 MiB.
 const MAX_SERIES: usize = 2500;
+/// A longer time since the last sample, in seconds, may be a jump of the clock.
+const LONGEST_USUAL_GAP: u64 = 2 * 86_400;
 /// A value is stored as its logarithm in 16 bits: from 0.0001 to 10¹⁵, with an error of 0.04%.
 const CODES_PER_DOUBLING: f64 = 1024.0;
 const SMALLEST: f64 = 1e-4;
@@ -39,6 +42,10 @@ pub struct History {
     /// The last hour and the last day.
     recent: BTreeMap<String, [Ring; 2]>,
     months: BTreeMap<String, Ring>,
+    /// Time of the newest point in `months`.
+    last_sample: Option<u64>,
+    /// Time of the first sample after a jump of the clock.
+    doubted_since: Option<u64>,
 }
 
 /// Response of `GET /skep/usage`.
@@ -59,15 +66,34 @@ impl History {
             let rings = self.recent.entry(series.to_owned()).or_insert_with(|| [HOUR, DAY].map(Ring::new));
             rings.iter_mut().zip([HOUR, DAY]).for_each(|(ring, tier)| ring.record(tier, &during, usage));
         }
+        if !self.trusts(*during.end()) {
+            return;
+        }
+        self.last_sample = Some(*during.end());
         if make_room(&mut self.months, series, MAX_MONTHS, |month| month.newest + 1, during.start() / MONTH.step) {
             self.months.entry(series.to_owned()).or_insert_with(|| Ring::new(MONTH)).record(MONTH, &during, usage);
         }
     }
 
-    /// Drops the rings whose points are all too old.
+    /// Whether the months may move on to this time. After a jump they rest for [`DOUBT`], so that a wrong clock does
+    /// not empty them.
+    fn trusts(&mut self, now: u64) -> bool {
+        if self.last_sample.is_none_or(|last| now.abs_diff(last) <= LONGEST_USUAL_GAP) {
+            self.doubted_since = None;
+            return true;
+        }
+        self.doubted_since.take_if(|since| now.abs_diff(*since) > LONGEST_USUAL_GAP);
+        now.saturating_sub(*self.doubted_since.get_or_insert(now)) >= DOUBT.as_secs()
+    }
+
+    /// Drops the rings whose points are all too old, or from a clock that was ahead.
     pub fn expire(&mut self, now: u64) {
         self.recent.retain(|_, [_, day]| day.newest + DAY.points > now / DAY.step);
-        self.months.retain(|_, month| month.newest + MONTH.points > now / MONTH.step);
+        if self.trusts(now) {
+            let present = now / MONTH.step;
+            let kept = (present + 1).saturating_sub(MONTH.points)..=present + LONGEST_USUAL_GAP / MONTH.step;
+            self.months.retain(|_, month| kept.contains(&month.newest));
+        }
     }
 
     /// Returns the sum of the series `name` and all series `name.*`.
@@ -115,6 +141,7 @@ impl History {
                 self.months.insert(name, month);
             }
         }
+        self.last_sample = self.months.values().map(|month| month.newest * MONTH.step).max();
         Some(())
     }
 }
@@ -233,6 +260,23 @@ mod tests {
         run(&mut history, "a", 0..100, 1.0);
         run(&mut history, "a", 50..55, 2.0);
         assert_eq!(day(&history, "a", 55), "277x- 10x1.0 1x2.0");
+    }
+
+    #[test]
+    fn a_boot_with_a_wrong_clock_leaves_the_month_as_it_was() {
+        const HALF_A_YEAR: u64 = 182 * 86_400;
+        let mut before = History::default();
+        run(&mut before, "a", 0..600, 1.0);
+        for shown in [START + HALF_A_YEAR, START - HALF_A_YEAR] {
+            let mut history = History::default();
+            history.merge(&before.to_bytes()).unwrap();
+            history.record("a", shown..=shown + 30, Usage::default());
+            history.expire(shown + 30);
+            assert_eq!(history.chart("a", Span::Month, START + 36_000), before.chart("a", Span::Month, START + 36_000));
+            let next_day = shown + 30 + DOUBT.as_secs();
+            history.record("a", next_day..=next_day, Usage::default());
+            assert!(history.chart("a", Span::Month, next_day).points[719].is_some());
+        }
     }
 
     #[test]

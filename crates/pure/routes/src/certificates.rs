@@ -16,6 +16,13 @@ use crate::settings::{Challenge, DEFAULT, Resolver};
 /// Top-level domains for which no public authority issues certificates.
 const PRIVATE_DOMAINS: [&str; 8] = ["localhost", "local", "test", "example", "invalid", "internal", "lan", "arpa"];
 const SHORT_LIFETIME: Duration = Duration::from_hours(10 * 24);
+/// A third of the usual lifetime of the swarm's own certificates. One that [bridges](dates) lasts much longer.
+const OWN_RESERVE: Duration = Duration::from_hours(10 * 24);
+const OWN_LIFETIME: Duration = Duration::from_hours(30 * 24);
+/// The swarm's own certificates begin this long before they were made, because clients' clocks may be behind.
+const BACKDATE: Duration = Duration::from_hours(1);
+/// Apple's clients refuse a longer certificate, also from a private authority.
+const LONGEST_LIFETIME: Duration = Duration::from_hours(825 * 24);
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Issuer {
@@ -44,6 +51,27 @@ pub struct Validity {
     pub issuer: Option<String>,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
+}
+
+impl Validity {
+    pub fn has_begun(&self, now: Timestamp) -> bool {
+        !self.not_before.is_ahead_of(now)
+    }
+
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        self.has_begun(now) && now <= self.not_after
+    }
+}
+
+/// Returns the start and the end of a certificate from one of the swarm's own authorities.
+///
+/// If the one that it replaces is not valid now, the clock is wrong now or was wrong then. The new one bridges both
+/// times, so that visitors accept it in either case.
+pub fn dates(now: Timestamp, replaced: Option<&Validity>) -> (Timestamp, Timestamp) {
+    let (start, end) = (now.minus(BACKDATE), now.plus(OWN_LIFETIME));
+    let bridge =
+        replaced.filter(|old| !old.is_valid(now)).map(|old| (start.min(old.not_before), end.max(old.not_after)));
+    bridge.filter(|(start, end)| end.since(*start) <= LONGEST_LIFETIME).unwrap_or((start, end))
 }
 
 /// Narrows a certificate's names to the hosts that its secret may serve. Whoever can write the Secret of one route must
@@ -83,7 +111,7 @@ fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
 }
 
 /// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one (half, if
-/// that is under ten days), or a day before a user's own expires.
+/// that is under ten days), or a day before a user's own expires. The swarm's own last until ten days before their end.
 pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'a Validity>) -> Timestamp {
     const DAY: Timestamp = Timestamp::from_secs(86_400);
     let covering = held.into_iter().filter(|held| held.names.iter().any(|own| covers(own, name)));
@@ -92,7 +120,11 @@ pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'
         Some(own) => {
             let lifetime = held.not_after.since(held.not_before);
             let age = if lifetime < SHORT_LIFETIME { lifetime / 2 } else { lifetime * 2 / 3 };
-            (own == issuer.name()).then(|| held.not_before.plus(age))
+            let earliest = match issuer {
+                Issuer::Local | Issuer::EastWest => held.not_after.minus(OWN_RESERVE),
+                Issuer::Acme(_) => Timestamp::ZERO,
+            };
+            (own == issuer.name()).then(|| held.not_before.plus(age).max(earliest))
         }
     });
     times.max().unwrap_or_default()
@@ -102,4 +134,34 @@ pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'
 /// name that keeps failing more often than once a day.
 pub fn retry_delay(failures: u32) -> Duration {
     Duration::from_secs(15 * 4_u64.pow(failures.clamp(1, 7))).min(Duration::from_hours(24))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp::from_secs(1_800_000_000);
+    const DAY: Duration = Duration::from_hours(24);
+
+    fn issued(now: Timestamp, replaced: Option<&Validity>) -> Validity {
+        let (not_before, not_after) = dates(now, replaced);
+        Validity { names: vec!["a.test".into()], issuer: Some(LOCAL_ISSUER.into()), not_before, not_after }
+    }
+
+    #[test]
+    fn a_renewal_under_a_wrong_clock_stays_valid_for_visitors() {
+        let good = issued(NOW, None);
+        for shown in [NOW.plus(DAY * 182), NOW.minus(DAY * 182)] {
+            let next = issued(shown, Some(&good));
+            assert!(next.is_valid(NOW) && next.is_valid(shown), "{next:?}");
+            assert!(due_at("a.test", &Issuer::Local, [&next]) > shown.max(NOW));
+        }
+    }
+
+    #[test]
+    fn a_timely_renewal_and_one_after_years_have_the_usual_lifetime() {
+        for now in [NOW.plus(DAY * 20), NOW.plus(DAY * 900)] {
+            assert_eq!(dates(now, Some(&issued(NOW, None))), dates(now, None));
+        }
+    }
 }

@@ -72,7 +72,8 @@ impl Kubectl {
             }
             Self::Cascade { workload, policy } => (workload, "", Verb::Delete(json!({"propagationPolicy": policy}))),
             Self::Sweep => {
-                let (_, intent) = sweep(view, now, &[].into()).ok_or("nothing is left to sweep")?;
+                let (_, intent) =
+                    sweep(view, now, skep_model::Timestamp::ZERO, &[].into()).ok_or("nothing is left to sweep")?;
                 return Ok(intent);
             }
             Self::Evict(pod) => (pod, "eviction", Verb::Create(json!({}))),

@@ -9,7 +9,7 @@ use skep_kube::verbs;
 use skep_model::Timestamp;
 use skep_model::kubernetes::ObjectName;
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, NodeError};
-use skep_os::clock::now;
+use skep_os::clock::{now, steady_since};
 use skep_store::View;
 use tokio::time::{Instant, sleep};
 
@@ -46,7 +46,10 @@ impl LeaderLoop for Sweeper {
 /// Returns the time of the next round if nothing changes. The `refused` objects wait until all other work is done.
 async fn round(face: &Face, view: View, refused: &mut BTreeSet<ObjectName>) -> Result<Option<Timestamp>> {
     let skipped = refused.clone();
-    let look = move || Ok((verbs::sweep(&view, now(), &skipped).is_some(), verbs::next_sweep(&view)));
+    let look = move || {
+        let (now, steady_since) = (now(), steady_since());
+        Ok((verbs::sweep(&view, now, steady_since, &skipped).is_some(), verbs::next_sweep(&view, steady_since)))
+    };
     let (has_work, due) = off_thread(look).await?;
     if !has_work {
         let must_retry = !std::mem::take(refused).is_empty();
@@ -56,7 +59,8 @@ async fn round(face: &Face, view: View, refused: &mut BTreeSet<ObjectName>) -> R
     let _turn = face.turn_to_write.lock().await;
     let view = face.view()?;
     let skipped = refused.clone();
-    let Some((object, intent)) = off_thread(move || Ok(verbs::sweep(&view, now(), &skipped))).await? else {
+    let Some((object, intent)) = off_thread(move || Ok(verbs::sweep(&view, now(), steady_since(), &skipped))).await?
+    else {
         return Ok(due);
     };
     match face.node().write(&Caller::OWNER, intent).await {

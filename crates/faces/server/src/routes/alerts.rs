@@ -38,7 +38,15 @@ fn row(silence: &Silence) -> SilenceRow {
 }
 
 async fn silences(State(state): State<ServerState>) -> Result<Json<Vec<SilenceRow>>> {
-    Ok(Json(state.node().view()?.all::<Silence>().map(|stored| row(stored.spec)).collect()))
+    Ok(Json(
+        state
+            .node()
+            .view()?
+            .all::<Silence>()
+            .filter(|it| it.spec.until > now())
+            .map(|stored| row(stored.spec))
+            .collect(),
+    ))
 }
 
 async fn silence(

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_os::clock::now;
+use skep_model::clock::removal_time;
+use skep_os::clock::{now, steady_since};
 use skep_os::locked;
 
 use super::Cache;
@@ -192,7 +193,10 @@ impl Cache {
         };
         if limit != CacheLimit::Unlimited {
             let cache = self.clone();
-            skep_os::blocking(move || cache.remove_matching(&|_, last_used| now().since(last_used) > MAX_UNUSED)).await;
+            let (now, steady_since) = (now(), steady_since());
+            let is_old =
+                move |_: &str, used: Timestamp| removal_time(used.plus(MAX_UNUSED), MAX_UNUSED, steady_since) < now;
+            skep_os::blocking(move || cache.remove_matching(&is_old)).await;
         }
         self.prune(Prune { max_bytes, ..Prune::default() }).await.map(drop)
     }

@@ -63,7 +63,8 @@ impl Engine {
             loop {
                 // Freezes do not use up the start period.
                 let started = record.state.started_at.plus(engine.time_held(&container).saturating_sub(frozen_before));
-                let starting = clock::now().since(started) < duration(config.start_period, Duration::ZERO);
+                let starting =
+                    clock::now().since(started.believed(clock::now())) < duration(config.start_period, Duration::ZERO);
                 let unproved =
                     container.record().state.health.as_ref().is_none_or(|h| h.status == HealthStatus::Starting);
                 tokio::select! {
@@ -106,7 +107,8 @@ impl Engine {
             return;
         }
         let probe = HealthProbe { start, end: clock::now(), exit_code, output };
-        let in_start_period = probe.end.since(started) < duration(config.start_period, Duration::ZERO);
+        let in_start_period =
+            probe.end.since(started.believed(probe.end)) < duration(config.start_period, Duration::ZERO);
         let retries = u32::try_from(config.retries).ok().filter(|n| *n > 0).unwrap_or(DEFAULT_RETRIES);
         self.inner.metrics.health_check(probe.exit_code != 0);
         let mut changed = None;

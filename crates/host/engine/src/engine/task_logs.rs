@@ -56,7 +56,7 @@ impl Engine {
     /// Brings the logs of ended tasks within their budget, which is a tenth while the disk is nearly full.
     pub fn trim_task_logs(&self) {
         let budget = self.log_budget() / if self.images().space().is_nearly_full(true) { 10 } else { 1 };
-        self.log_archive().trim(budget, std::time::SystemTime::now());
+        self.log_archive().trim(budget, skep_os::clock::now(), skep_os::clock::steady_since());
     }
 
     /// Searches the logs of this host's tasks, present and ended.

@@ -3,11 +3,13 @@
 //! Each has a folder with its files and [`SOURCE_FILE`]. The folder's time is that of the removal.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use skep_model::Timestamp;
+use skep_model::clock::removal_time;
 use skep_model::timeline::RETENTION;
 
 use super::reader::rotated;
@@ -31,7 +33,7 @@ pub(crate) struct Source {
 pub(crate) struct Archive(pub(crate) PathBuf);
 
 struct Kept {
-    removed_at: SystemTime,
+    removed_at: Timestamp,
     folder: PathBuf,
     cost: u64,
 }
@@ -65,12 +67,13 @@ impl Archive {
 
     /// Removes the logs that are too old, and then the oldest of the service that has the most, so that a crash loop
     /// pushes out only its own.
-    pub(crate) fn trim(&self, budget: u64, now: SystemTime) {
+    pub(crate) fn trim(&self, budget: u64, now: Timestamp, steady_since: Timestamp) {
         let mut by_service = BTreeMap::<String, Vec<Kept>>::new();
         for (log, source) in self.logs() {
             let folder = log.with_file_name("");
-            let Ok(removed_at) = folder.metadata().and_then(|folder| folder.modified()) else { continue };
-            if now.duration_since(removed_at).is_ok_and(|age| age > RETENTION) {
+            let Ok(metadata) = folder.metadata() else { continue };
+            let removed_at = Timestamp(Timestamp::from_secs(metadata.mtime()).0.saturating_add(metadata.mtime_nsec()));
+            if removal_time(removed_at.plus(RETENTION), RETENTION, steady_since) < now {
                 remove(&folder);
                 continue;
             }
@@ -85,7 +88,9 @@ impl Archive {
                 cost: bytes.max(budget / MAX_LOGS),
             });
         }
-        by_service.values_mut().for_each(|logs| logs.sort_by_key(|log| std::cmp::Reverse(log.removed_at)));
+        by_service
+            .values_mut()
+            .for_each(|logs| logs.sort_by_key(|log| std::cmp::Reverse(log.removed_at.believed(now))));
         let cost = |logs: &[Kept]| logs.iter().map(|log| log.cost).sum::<u64>();
         while by_service.values().map(|logs| cost(logs)).sum::<u64>() > budget
             && let Some(oldest) = by_service.values_mut().max_by_key(|logs| cost(logs)).and_then(Vec::pop)
@@ -116,11 +121,15 @@ mod tests {
             let source = Source { service: service.to_owned(), ..Source::default() };
             assert_eq!(archive.keep(&number.to_string(), &log, &source).unwrap(), 1000);
         }
-        archive.trim(4500, SystemTime::now());
+        let now = skep_os::clock::now();
+        archive.trim(4500, now, now);
         let mut services = Vec::from_iter(archive.logs().map(|(_, source)| source.service));
         services.sort();
         assert_eq!(services, ["db", "looping", "looping", "looping"]);
-        archive.trim(4500, SystemTime::now() + RETENTION * 2);
+        let later = now.plus(RETENTION * 2);
+        archive.trim(4500, later, later);
+        assert_eq!(archive.logs().count(), 4, "a clock that has jumped removes nothing");
+        archive.trim(4500, later, now);
         assert_eq!(archive.logs().count(), 0);
     }
 }

@@ -70,6 +70,23 @@ async fn a_name_gets_its_own_certificate_then_a_wildcard_then_the_default() {
 }
 
 #[tokio::test]
+async fn until_the_secrets_have_come_no_handshake_completes_and_no_page_is_missing() {
+    let [secure, plain] = ["secure", "plain"].map(Server::start);
+    let mut host = Host::new("");
+    host.awaits_secrets = true;
+    host.deploy(&[(ANY_HOST, &[&secure]), (APP, &[&plain])]);
+    assert_eq!(host.certificate_for("app").await, None);
+    assert_eq!(host.get("app").await.text(), "plain");
+    assert_eq!(host.get("other").await.status, 503);
+
+    host.awaits_secrets = false;
+    host.add_secret(Purpose::Issued, "app", &issue("app"));
+    host.deploy(&[(ANY_HOST, &[&secure]), (APP, &[&plain])]);
+    assert_eq!(host.certificate_for("app").await.unwrap(), "app");
+    assert_eq!(host.get("other").await.status, 404);
+}
+
+#[tokio::test]
 async fn a_client_that_trusts_the_authority_is_served_by_the_router_for_https() {
     let signer = authority::create("test").unwrap();
     let [secure, plain] = ["secure", "plain"].map(Server::start);

@@ -93,12 +93,19 @@ struct Host {
     network: Arc<Loopback>,
     settings: String,
     secrets: Vec<Secret>,
+    awaits_secrets: bool,
 }
 
 impl Host {
     fn new(settings: &str) -> Self {
         let network = Arc::new(Loopback::default());
-        Self { proxy: Proxy::new(network.clone()), network, settings: settings.to_owned(), secrets: Vec::new() }
+        Self {
+            proxy: Proxy::new(network.clone()),
+            network,
+            settings: settings.to_owned(),
+            secrets: Vec::new(),
+            awaits_secrets: false,
+        }
     }
 
     /// Starts a proxy for one swarm service.
@@ -127,7 +134,7 @@ impl Host {
         let problems = config.problems.iter().map(|problem| problem.text.clone()).collect();
         let secrets = self.secrets.clone();
         let plan = Plan { config: Arc::new(config), endpoints, secrets, ports: [80].into(), ..Plan::default() };
-        self.proxy.apply(plan).unwrap();
+        self.proxy.apply(Plan { awaits_secrets: self.awaits_secrets, ..plan }).unwrap();
         problems
     }
 

@@ -35,19 +35,21 @@ pub(crate) struct Tls {
 
 #[derive(Clone, Debug, Default)]
 struct Certificates {
-    exact: HashMap<String, Candidate>,
+    exact: HashMap<String, Vec<Candidate>>,
     /// Wildcard certificates by their parent domain: `example.com` for `*.example.com`.
-    wildcards: HashMap<String, Candidate>,
+    wildcards: HashMap<String, Vec<Candidate>>,
     default: Option<Arc<CertifiedKey>>,
 }
 
 #[derive(Clone, Debug)]
 struct Candidate {
     key: Arc<CertifiedKey>,
-    rank: Rank,
+    is_brought: bool,
+    not_after: Timestamp,
 }
 
-/// Order of the certificates for one name. The greatest is served.
+/// Order of the certificates for one name. The greatest is served. It is computed for each handshake, because the clock
+/// may have been wrong when the certificates came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// True for a user's own certificate that is valid for more than a day.
@@ -55,24 +57,24 @@ struct Rank {
     not_after: Timestamp,
 }
 
-fn tomorrow() -> Timestamp {
-    skep_os::clock::now().plus(Duration::from_hours(24))
+fn best(candidates: &[Candidate], tomorrow: Timestamp) -> Option<(Rank, &Arc<CertifiedKey>)> {
+    let rank =
+        |it: &Candidate| Rank { is_preferred: it.is_brought && it.not_after > tomorrow, not_after: it.not_after };
+    // Of equal ones, the first is served.
+    candidates.iter().rev().map(|candidate| (rank(candidate), &candidate.key)).max_by_key(|(rank, _)| *rank)
 }
 
 impl Certificates {
     fn add(&mut self, secret: &Secret, purpose: Purpose) -> Result<Arc<CertifiedKey>, Error> {
         let key = pem::key(secret.text())?;
         let facts = pem::describe(secret.text())?;
-        let is_preferred = !purpose.is_internal() && facts.not_after > tomorrow();
-        let rank = Rank { is_preferred, not_after: facts.not_after };
+        let candidate = Candidate { key: key.clone(), is_brought: !purpose.is_internal(), not_after: facts.not_after };
         for name in &served_names(secret, facts.names) {
             let (map, name) = match name.strip_prefix("*.") {
                 Some(parent) => (&mut self.wildcards, parent),
                 None => (&mut self.exact, name.as_str()),
             };
-            if map.get(name).is_none_or(|known| known.rank < rank) {
-                map.insert(name.to_owned(), Candidate { key: key.clone(), rank });
-            }
+            map.entry(name.to_owned()).or_default().push(candidate.clone());
         }
         if purpose == Purpose::DefaultCertificate {
             self.default = Some(key.clone());
@@ -84,12 +86,13 @@ impl Certificates {
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
-        let wildcard = name.split_once('.').and_then(|(_, parent)| self.wildcards.get(parent));
+        let tomorrow = skep_os::clock::now().plus(Duration::from_hours(24));
+        let wildcard = name.split_once('.').and_then(|(_, parent)| best(self.wildcards.get(parent)?, tomorrow));
         // A wildcard wins if only it is a user's own, or on the last day of the exact certificate.
-        let wildcard_rank =
-            wildcard.map(|Candidate { rank, .. }| Rank { not_after: rank.not_after.min(tomorrow()), ..*rank });
-        let exact = self.exact.get(name).filter(|exact| exact.rank.is_preferred || wildcard_rank <= Some(exact.rank));
-        exact.or(wildcard).map(|found| &found.key).or(self.default.as_ref()).cloned()
+        let wildcard_rank = wildcard.map(|(rank, _)| Rank { not_after: rank.not_after.min(tomorrow), ..rank });
+        let exact = self.exact.get(name).and_then(|candidates| best(candidates, tomorrow));
+        let exact = exact.filter(|(rank, _)| rank.is_preferred || wildcard_rank <= Some(*rank));
+        exact.or(wildcard).map(|(_, key)| key).or(self.default.as_ref()).cloned()
     }
 }
 

@@ -337,6 +337,14 @@ impl PodMachine {
         delays.chain(self.retry_at).min()
     }
 
+    pub(crate) fn timers(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        let delays = self.members.iter_mut().filter_map(|member| match &mut member.step {
+            Step::Delayed { until } => Some(until),
+            _ => None,
+        });
+        delays.chain(&mut self.retry_at).chain(self.ending.as_mut().and_then(|ending| ending.deadline.as_mut()))
+    }
+
     /// Returns the task's result, once nothing of the pod runs and its namespaces are gone.
     pub(crate) fn exit(&self) -> Option<Exit> {
         let ending = self.ending.as_ref().filter(|ending| ending.closing == Progress::Done)?;

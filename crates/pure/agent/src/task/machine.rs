@@ -141,6 +141,11 @@ impl TaskMachine {
         earlier(earlier(self.wake_at, self.pod_wake_at()), self.deadline_at())
     }
 
+    /// The times of its retries, delays and grace periods.
+    pub(crate) fn timers(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        self.wake_at.iter_mut().chain(self.pod.iter_mut().flat_map(|pod| pod.timers()))
+    }
+
     /// Starts with an observation. The caller calls this once, after `new`.
     pub fn begin(&mut self, out: &mut Vec<Effect>) {
         out.push(Effect::Observe);

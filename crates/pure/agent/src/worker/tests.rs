@@ -19,6 +19,8 @@ struct Host {
     worker: Worker,
     set: AssignmentSet,
     since_boot: Duration,
+    /// The wall clock at the boot.
+    booted_at: Timestamp,
     running: BTreeSet<TaskId>,
     /// Tasks that have their stop signal.
     signalled: BTreeSet<TaskId>,
@@ -62,6 +64,7 @@ impl Host {
             worker: Worker::default(),
             set: AssignmentSet { nodes, ..AssignmentSet::default() },
             since_boot: Duration::from_secs(1000),
+            booted_at: Timestamp::ZERO,
             running: BTreeSet::new(),
             signalled: BTreeSet::new(),
             has_shared_volumes: false,
@@ -81,7 +84,7 @@ impl Host {
     }
 
     fn now(&self) -> Now {
-        Now { wall: Timestamp::ZERO.plus(self.since_boot), since_boot: self.since_boot }
+        Now { wall: self.booted_at.plus(self.since_boot), since_boot: self.since_boot }
     }
 
     fn act(&mut self, call: impl FnOnce(&mut Worker, Now, &mut Effects)) {
@@ -207,6 +210,23 @@ fn a_task_waits_for_the_container_of_its_slot_however_long_that_stops() {
     assert_eq!(host.runs(), ["old"], "a new daemon waits too");
     host.pass(20.0);
     assert_eq!(host.runs(), ["new"]);
+}
+
+#[test]
+fn a_stop_keeps_its_grace_period_when_the_clock_is_set() {
+    let right = Timestamp::from_secs(1_800_000_000);
+    let half_a_year = Duration::from_hours(182 * 24);
+    for shown in [right.plus(half_a_year), right.minus(half_a_year)] {
+        let mut host = Host::with(slow_to_stop("old"), None);
+        host.booted_at = shown;
+        host.shut_down("old");
+        host.tell();
+        host.booted_at = right;
+        host.pass(590.0);
+        assert_eq!(host.runs(), ["old"]);
+        host.pass(20.0);
+        assert_eq!(host.runs(), [""; 0]);
+    }
 }
 
 #[test]

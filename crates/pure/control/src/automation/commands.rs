@@ -63,6 +63,12 @@ pub fn next(view: &View, service: &Service, is_awaited: &dyn Fn(u64) -> bool, no
             times.extend(command.schedule.next_after(*covered_until));
             continue;
         };
+        // This happens after a clock that was behind has reset the schedule.
+        if stored.runs.iter().any(|(other, run)| other == name && run.due == Some(due)) {
+            let mut covered = stored.clone();
+            covered.covered_until.insert((*name).to_owned(), due);
+            return Step::Write(view.edit_automation(service, |record| record.commands = Some(covered)));
+        }
         let number = stored.runs.last().map_or(1, |(_, last)| last.number + 1);
         let run = Run { number, due: Some(due), started_at: now, ..Run::default() };
         let without_start = |state, reason: &str| {

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use skep_model::certificate::Certificate;
+use skep_model::Timestamp;
+use skep_model::certificate::{Certificate, EAST_WEST_ISSUER, LOCAL_ISSUER};
 use skep_model::proxy::Purpose;
 use skep_routes::certificates::{Validity, served_names};
 use skep_store::View;
@@ -17,11 +18,20 @@ pub struct Held<'a> {
     pub(super) name: Cow<'a, str>,
     pub validity: Validity,
     has_failed_order: bool,
+    stored_at: Timestamp,
 }
 
 impl Held<'_> {
     pub(super) fn is_issued_as(&self, name: &str) -> bool {
         self.validity.issuer.is_some() && self.name == name
+    }
+
+    /// Whether it needs a successor because it has not begun. An ACME server has a clock of its own: if its answer has
+    /// not begun either, this host's clock is behind, and more orders would only use up the rate limit.
+    pub(super) fn is_misdated(&self, now: Timestamp) -> bool {
+        let Some(issuer) = self.validity.issuer.as_deref() else { return false };
+        let is_own = [LOCAL_ISSUER, EAST_WEST_ISSUER].contains(&issuer);
+        !self.validity.has_begun(now) && (is_own || self.has_failed_order || self.validity.has_begun(self.stored_at))
     }
 }
 
@@ -33,19 +43,25 @@ pub fn held<'a>(view: &'a View, describe: Describe<'_>) -> Vec<Held<'a>> {
     let brought = brought.filter_map(|secret| {
         let described = describe(secret.text())?;
         let validity = Validity { issuer: None, names: served_names(secret, described.names), ..described };
-        Some(Held { name: secret.name.clone().into(), validity, has_failed_order: false })
+        Some(Held {
+            name: secret.name.clone().into(),
+            validity,
+            has_failed_order: false,
+            stored_at: secret.meta.updated_at,
+        })
     });
     let issued = view.all::<Certificate>().filter_map(|stored| {
         let issued = stored.status.issued.as_ref()?;
         let validity = Validity { issuer: Some(issued.issuer.clone()), ..describe(&issued.bundle)? };
-        Some(Held { name: stored.name.into(), validity, has_failed_order: stored.status.failure.is_some() })
+        let has_failed_order = stored.status.failure.is_some();
+        Some(Held { name: stored.name.into(), validity, has_failed_order, stored_at: stored.meta.updated_at })
     });
     brought.chain(issued).collect()
 }
 
 /// Returns the certificates whose end would break something. The swarm renews its own, so they count only after an
-/// order has failed.
-pub fn in_use(view: &View, describe: Describe<'_>) -> Vec<Validity> {
-    let held = held(view, describe).into_iter();
-    held.filter(|held| held.validity.issuer.is_none() || held.has_failed_order).map(|held| held.validity).collect()
+/// order has failed, or while they have not begun.
+pub fn in_use(view: &View, describe: Describe<'_>, now: Timestamp) -> Vec<Validity> {
+    let counts = |held: &Held| held.validity.issuer.is_none() || held.has_failed_order || !held.validity.has_begun(now);
+    held(view, describe).into_iter().filter(counts).map(|held| held.validity).collect()
 }

@@ -58,7 +58,7 @@ impl Limit {
 }
 
 impl Usage {
-    pub(super) fn of(view: &View, held: &[Held<'_>]) -> Self {
+    pub(super) fn of(view: &View, held: &[Held<'_>], now: Timestamp) -> Self {
         let first_certificates = held.iter().filter_map(|held| {
             let stored = view
                 .get::<Certificate>(&held.name)
@@ -80,6 +80,7 @@ impl Usage {
             (Issuer::Acme(*account).name() == LETS_ENCRYPT).then_some((granted.not_before.plus(BACKDATING), name))
         });
         let mut orders: Vec<_> = first_certificates.chain(first_grants).chain(failures).collect();
+        orders.retain(|(at, _)| !at.is_ahead_of(now.plus(BACKDATING)));
         orders.sort();
         let mut usage = Self::default();
         for (at, issued_name) in orders {

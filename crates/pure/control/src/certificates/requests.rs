@@ -14,7 +14,7 @@ use skep_routes::certificates::Issuer;
 use skep_store::{Change, View};
 
 use super::issuers::{self, Signatory, content_of};
-use super::{Decision, Facts, Order, Refusal, Schedule, failed_order, next_try};
+use super::{Decision, Facts, Order, Refusal, Schedule, failed_order, failure_that_counts, next_try};
 
 /// Shortest time before a renewal. A large RSA key takes the leader many seconds.
 const MIN_PAUSE: Duration = Duration::from_mins(10);
@@ -69,14 +69,14 @@ pub(super) fn schedule(view: &View, facts: Facts<'_>, decision: &mut Decision) -
         let is_proved = issuer.status.basis == basis && issuer.status.failure.is_none();
         if !is_proved && let Ok(signatory) = issuers::of_issuer(view, issuer.spec) {
             let job = Job { object: issuer.name.to_owned(), signatory, wish: None, key: None, basis };
-            jobs.push((retry_at(issuer.status, basis), job));
+            jobs.push((retry_at(issuer.status, basis, facts.now), job));
         }
     }
     for request in view.all::<CertificateRequest>() {
         let progress = observed(view, &request, facts);
         decision.wake(progress.granted.as_ref().filter(|granted| !granted.is_expired).map(|granted| granted.not_after));
         if progress == *request.status {
-            jobs.extend(next_job(view, &request));
+            jobs.extend(next_job(view, &request, facts.now));
         } else {
             decision.cleanup.push(view.put(request.with_status(progress)));
         }
@@ -98,7 +98,7 @@ fn observed(view: &View, request: &Stored<'_, CertificateRequest>, facts: Facts<
     if let Some(granted) = &mut progress.granted {
         granted.is_expired = granted.not_after <= facts.now;
         // Whoever keeps deleting the Secret must not use up the authority's limit, so it gets the same contents again.
-        let is_young = !granted.is_expired && facts.now < granted.at.plus(MIN_ACME_AGE);
+        let is_young = !granted.is_expired && facts.now < granted.at.believed(facts.now).plus(MIN_ACME_AGE);
         if is_young
             && granted.wish == *wish
             && !is_in_secret(view, granted)
@@ -110,30 +110,36 @@ fn observed(view: &View, request: &Stored<'_, CertificateRequest>, facts: Facts<
     progress
 }
 
-fn next_job(view: &View, request: &Stored<'_, CertificateRequest>) -> Option<(Timestamp, Job)> {
+fn next_job(view: &View, request: &Stored<'_, CertificateRequest>, now: Timestamp) -> Option<(Timestamp, Job)> {
     let wish = &request.spec.wish;
     let signatory = issuers::of_request(view, request).ok()?;
     let granted = request.status.granted.as_ref();
-    let due = match granted.filter(|granted| granted.wish == *wish) {
+    let current = granted.filter(|granted| granted.wish == *wish);
+    // An ACME server's answer to a clock that is behind has not begun either, but was not granted in the future.
+    let is_misdated = current.is_some_and(|it| it.not_before.is_ahead_of(now) && it.at.is_ahead_of(now));
+    let due = match current {
+        Some(_) if is_misdated => Timestamp::ZERO,
         Some(granted) if !granted.is_delivered || is_in_secret(view, granted) => renewal_time(request.spec, granted),
         // The wish is new, or somebody has deleted or changed the Secret, perhaps because its key has leaked.
         _ => Timestamp::ZERO,
     };
     let is_same_kind =
         granted.is_none_or(|granted| (granted.wish.key_type, granted.wish.is_pkcs8) == (wish.key_type, wish.is_pkcs8));
-    let key = if request.spec.keeps_key && is_same_kind {
+    // The clock may be behind, and must not cost an authority the key that its clients trust.
+    let is_only_redated = is_misdated && current.is_some_and(|granted| is_in_secret(view, granted));
+    let key = if (request.spec.keeps_key && is_same_kind) || is_only_redated {
         content_of(view, &wish.secret).map(|content| content.key)
     } else {
         None
     };
     let basis = issuers::basis(view, &wish.issuer);
     let job = Job { object: request.name.to_owned(), signatory, wish: Some(wish.clone()), key, basis };
-    Some((due.max(retry_at(&request.status.attempt, basis)), job))
+    Some((due.max(retry_at(&request.status.attempt, basis, now)), job))
 }
 
 /// A change of the issuer ends the swarm's own pause, but not one that the authority has asked for.
-fn retry_at(attempt: &IssuerAttempt, basis: u64) -> Timestamp {
-    match &attempt.failure {
+fn retry_at(attempt: &IssuerAttempt, basis: u64, now: Timestamp) -> Timestamp {
+    match failure_that_counts(attempt.failure.as_ref(), now) {
         Some(failure) if attempt.basis == basis => next_try(failure),
         Some(failure) => failure.retry_after.unwrap_or_default(),
         None => Timestamp::ZERO,

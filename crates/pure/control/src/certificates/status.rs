@@ -6,7 +6,7 @@ use skep_model::Timestamp;
 use skep_model::certificate::{Certificate, FailedOrder, is_public_reason};
 use skep_model::certificate_request::CertificateRequest;
 use skep_model::proxy::CertificateStatus;
-use skep_routes::certificates::Issuer;
+use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::rule::covers;
 use skep_store::View;
 
@@ -22,16 +22,17 @@ pub fn rows(
     now: Timestamp,
 ) -> Vec<CertificateStatus> {
     let held = held(view, describe);
-    let usage = Usage::of(view, &held);
+    let usage = Usage::of(view, &held, now);
     let mut rows = Vec::new();
     for Held { name: secret_name, validity, .. } in held {
+        let error = why_invalid(&validity, now).unwrap_or_default();
         let issuer = validity.issuer.unwrap_or_else(|| format!("secret {secret_name}"));
         let expires = validity.not_after.to_string();
         rows.extend(validity.names.into_iter().map(|name| CertificateStatus {
             name,
             issuer: issuer.clone(),
             expires: expires.clone(),
-            error: String::new(),
+            error: error.clone(),
         }));
     }
     for (name, issuer) in wanted {
@@ -50,6 +51,13 @@ pub fn rows(
     }
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     rows
+}
+
+fn why_invalid(validity: &Validity, now: Timestamp) -> Option<String> {
+    if !validity.has_begun(now) {
+        return Some(format!("it is not valid before {}: check this host's clock", validity.not_before));
+    }
+    (validity.not_after < now).then(|| "it has expired".to_owned())
 }
 
 /// Returns the names that have no certificate because their order has failed or waits for a rate limit. Each has its

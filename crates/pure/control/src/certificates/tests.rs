@@ -97,13 +97,13 @@ impl Leader {
 }
 
 #[test]
-fn a_certificate_is_renewed_after_two_thirds_of_its_life_also_by_another_leader() {
+fn a_local_certificate_is_renewed_ten_days_before_its_end_also_by_another_leader() {
     let mut leader = Leader::with_routes("shop.test");
     let (order, waited) = leader.next_order();
     assert_eq!((&order.issuer, waited), (&Issuer::Local, Duration::ZERO));
     leader.succeed(&order);
     leader.keeper = Keeper::default();
-    assert_eq!(leader.next_order(), (order, 60 * DAY));
+    assert_eq!(leader.next_order(), (order, 80 * DAY));
 }
 
 #[test]
@@ -314,4 +314,53 @@ fn no_proxy_is_sent_the_credentials_of_a_dns_provider() {
     let sent = crate::dispatch::assignments(view, &view.nodes().next().unwrap().id);
     assert_eq!(Vec::from_iter(sent.secrets.values().map(|secret| &secret.name)), ["users"]);
     assert!(sent.proxy_settings.is_empty());
+}
+
+const RIGHT_TIME: Timestamp = Timestamp::from_secs(1_800_000_000);
+const HALF_A_YEAR: Duration = Duration::from_hours(182 * 24);
+
+#[test]
+fn a_certificate_that_has_not_begun_is_reported_and_renewed() {
+    for name in ["shop.test", "shop.org"] {
+        let mut leader = Leader::with_routes(name);
+        leader.world.now = RIGHT_TIME.plus(HALF_A_YEAR);
+        let (order, _) = leader.next_order();
+        leader.succeed(&order);
+        leader.world.now = RIGHT_TIME;
+        let errors = |leader: &Leader| {
+            let rows = rows(leader.world.view(), BTreeMap::new(), &describe, RIGHT_TIME);
+            (rows[0].error.clone(), in_use(leader.world.view(), &describe, RIGHT_TIME).len())
+        };
+        let (error, alerting) = errors(&leader);
+        assert!(error.starts_with("it is not valid before 2027-07") && alerting == 1, "{error}");
+        assert!(leader.next_order().1 <= ORDER_PAUSE, "{name}");
+        leader.succeed(&order);
+        assert_eq!(errors(&leader), (String::new(), 0));
+    }
+}
+
+#[test]
+fn a_clock_that_is_behind_keeps_a_good_acme_certificate_and_causes_no_flood_of_orders() {
+    let mut leader = Leader::with_routes("shop.org");
+    leader.world.now = RIGHT_TIME;
+    let (order, _) = leader.next_order();
+    leader.succeed(&order);
+    let good = leader.status("shop.org").unwrap().issued;
+    leader.world.now = RIGHT_TIME.minus(HALF_A_YEAR);
+    leader.next_order();
+    leader.finish(&order, Err("the server's certificate is not valid yet"));
+    assert!(leader.status("shop.org").unwrap().issued == good);
+    leader.next_order();
+    leader.finish(&order, Ok(good.unwrap().bundle));
+    assert!(leader.next_order().1 > HALF_A_YEAR);
+}
+
+#[test]
+fn failures_under_a_clock_that_was_ahead_hold_back_no_order() {
+    let mut leader = Leader::with_routes("shop.org");
+    leader.world.now = RIGHT_TIME.plus(HALF_A_YEAR);
+    let (order, _) = leader.next_order();
+    leader.finish(&order, Err("the server's certificate has expired"));
+    leader.world.now = RIGHT_TIME;
+    assert_eq!(leader.next_order(), (order, ORDER_PAUSE));
 }

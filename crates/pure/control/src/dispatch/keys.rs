@@ -36,7 +36,7 @@ pub fn rotate_overlay_keys(view: &View, now: Timestamp, new_key: impl FnOnce() -
 
 fn is_due(keys: &NetworkKeys, now: Timestamp) -> bool {
     let life = if keys.hurried > 0 { KEY_HURRY } else { KEY_LIFE };
-    now.since(keys.rotated_at) >= life
+    now.since(keys.rotated_at.believed(now)) >= life
 }
 
 #[cfg(test)]

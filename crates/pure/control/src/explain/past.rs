@@ -67,7 +67,9 @@ impl ServiceContext<'_> {
         let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
         let failed = self.with(|task| {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
-            is_current && has_crashed(self.service, task) && self.now.since(task.status.at) < REMEMBERED
+            is_current
+                && has_crashed(self.service, task)
+                && self.now.since(task.status.at.believed(self.now)) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
         let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.cause() };

@@ -274,7 +274,7 @@ impl ServicePlacement {
         self.failing.fill(false);
         let mut failures: BTreeMap<&NodeId, usize> = BTreeMap::new();
         for (node, at) in failed.iter().filter(|r| r.spec_version == spec_version).flat_map(|r| &r.recent) {
-            if now.since(*at) <= FAILURE_WINDOW {
+            if now.since(at.believed(now)) <= FAILURE_WINDOW {
                 *failures.entry(node).or_default() += 1;
             }
         }

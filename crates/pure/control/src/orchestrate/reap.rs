@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, Timestamp};
-use skep_store::{Change, SlotKey, View};
+use skep_store::{Change, SlotKey};
 
 use super::slot::slots;
 use super::{fence, is_over};
@@ -61,7 +61,8 @@ fn remove(plan: &mut Plan, task: &Task) {
     }
 }
 
-/// Deletes stopped tasks of removed slots, and the oldest tasks of each slot beyond the history limit.
+/// Deletes stopped tasks of removed slots, and the oldest tasks of each slot beyond the history limit. Ended tasks
+/// that are dated in the future go too, because they would count as the latest failures until then.
 pub(super) fn history(plan: &mut Plan, service: &Service) {
     let tasks: Vec<_> = plan.view().tasks_of_service(&service.id).cloned().collect();
     if tasks.iter().all(|task| task.desired_state <= TaskState::Running) {
@@ -69,7 +70,11 @@ pub(super) fn history(plan: &mut Plan, service: &Service) {
     }
     stopped(plan, service, &tasks);
     let limit = plan.view().cluster().map_or(5, |c| c.spec.task_history_limit);
-    let Ok(limit) = usize::try_from(limit) else { return };
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let now = plan.now();
+    // A clock that shows a time before the swarm was made is more likely wrong than the tasks' dates.
+    let is_clock_plausible = plan.view().cluster().is_some_and(|cluster| !cluster.meta.created_at.is_ahead_of(now));
+    let is_misdated = |task: &Task| is_clock_plausible && task.meta.created_at.is_ahead_of(now);
     for slot in slots(plan.view(), &service.id).values() {
         let (last, surplus) = match &slot.key {
             // The node was removed, and its history with it.
@@ -79,7 +84,8 @@ pub(super) fn history(plan: &mut Plan, service: &Service) {
             }
         };
         // The last task is always kept, because it shows whether the slot has finished.
-        let old = slot.tasks.iter().filter(|t| is_past(t) && Some(&t.id) != last.as_ref()).take(surplus);
+        let old = slot.tasks.iter().filter(|t| is_past(t) && Some(&t.id) != last.as_ref());
+        let old = old.enumerate().filter(|(position, task)| *position < surplus || is_misdated(task)).map(|(_, t)| t);
         let unneeded: Vec<_> = old.filter(|task| still_needed(plan, service, task).is_none()).collect();
         for task in unneeded {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
@@ -105,7 +111,7 @@ fn orphan(plan: &mut Plan, task: &Task, needed_until: Option<Timestamp>) {
     if !plan.view().is_lost(task) {
         return;
     }
-    let due = given_up_at(plan.view(), task, needed_until);
+    let due = given_up_at(plan, task, needed_until);
     if due > plan.now() {
         plan.wake(due);
         return;
@@ -121,7 +127,8 @@ fn orphan(plan: &mut Plan, task: &Task, needed_until: Option<Timestamp>) {
 }
 
 /// A clock that jumps ahead must not cut short the wait of the slot's next task.
-fn given_up_at(view: &View, task: &Task, needed_until: Option<Timestamp>) -> Timestamp {
-    let node = task.node_id.as_ref().and_then(|id| view.node(id));
-    node.map_or(Timestamp::ZERO, |n| n.status.since.plus(ORPHAN_AFTER).max(needed_until.unwrap_or(Timestamp::ZERO)))
+fn given_up_at(plan: &Plan, task: &Task, needed_until: Option<Timestamp>) -> Timestamp {
+    let Some(node) = task.node_id.as_ref().and_then(|id| plan.view().node(id)) else { return Timestamp::ZERO };
+    let due = node.status.since.believed(plan.now()).plus(ORPHAN_AFTER);
+    plan.removal_time(due, ORPHAN_AFTER).max(needed_until.unwrap_or(Timestamp::ZERO))
 }

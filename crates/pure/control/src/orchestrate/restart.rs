@@ -51,7 +51,7 @@ impl ServiceReconciler<'_> {
                     }
                     continue;
                 }
-                match task.start_after {
+                match start_after(&task, self.plan.now()) {
                     // The task was rejected before its delay was over, so it is not retried earlier.
                     Some(at) if at > self.plan.now() && task.status.state.is_terminal() => self.plan.wake(at),
                     Some(_) | None => self.replace(service, slot, &task),
@@ -156,7 +156,7 @@ impl ServiceReconciler<'_> {
         }
         // Counted back from the task's end and not from now, so that the answer does not change later.
         let since = Timestamp(old.status.at.0.saturating_sub(Timestamp::ZERO.plus(policy.window).0));
-        let recent = record.recent.iter().filter(|at| **at >= since).count();
+        let recent = record.recent.iter().filter(|at| **at >= since && !at.is_ahead_of(old.meta.updated_at)).count();
         u64::try_from(recent).unwrap_or(u64::MAX) < policy.max_attempts
     }
 
@@ -196,9 +196,16 @@ fn waits_until(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp>
     let view = plan.view();
     let old = task.replaces.as_ref().and_then(|id| view.task(id));
     if let Some(over) = old.and_then(|old| fence::over_at(plan, service, old)) {
-        return Some(over).max(task.start_after);
+        return Some(over).max(start_after(task, plan.now()));
     }
-    let given_up_at = |old: &Task| task.meta.created_at.plus(OLD_TASK_TIMEOUT).plus(extra_grace(old));
+    let made_at = task.meta.created_at;
+    let made_at = if made_at.is_ahead_of(plan.now()) { plan.at_the_latest(made_at) } else { made_at };
+    let given_up_at = |old: &Task| made_at.plus(OLD_TASK_TIMEOUT).plus(extra_grace(old));
     let stopping = old.filter(|old| !is_over(view, old)).map(|old| given_up_at(old));
-    stopping.max(task.start_after)
+    stopping.max(start_after(task, plan.now()))
+}
+
+/// End of the restart delay. A delay that began under a clock that was ahead is over.
+fn start_after(task: &Task, now: Timestamp) -> Option<Timestamp> {
+    task.start_after.filter(|_| !task.meta.created_at.is_ahead_of(now))
 }

@@ -49,8 +49,12 @@ pub(super) fn slots(view: &View, service: &ServiceId) -> BTreeMap<SlotKey, Slot>
         }
     }
     for slot in out.values_mut().filter(|slot| slot.tasks.len() > 1) {
+        // A task that is dated after the slot's last change is from before the clock was set back.
+        let last_change =
+            slot.tasks.iter().max_by_key(|t| t.meta.version).map(|t| t.meta.updated_at).unwrap_or_default();
+        let age = |t: &Task| (!t.meta.created_at.is_ahead_of(last_change), t.meta.created_at);
         // Of two tasks created at the same instant, the one that is still wanted is the later.
-        slot.tasks.sort_by_key(|t| (t.job_iteration, t.meta.created_at, t.is_wanted(), t.id.clone()));
+        slot.tasks.sort_by_key(|t| (t.job_iteration, age(t), t.is_wanted(), t.id.clone()));
     }
     out
 }

@@ -45,7 +45,11 @@ impl ServiceReconciler<'_> {
         let state = service.update_status.as_ref().map(|s| s.state);
         match state {
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => return,
-            Some(UpdateState::Updating | UpdateState::RollbackStarted) => {}
+            Some(state @ (UpdateState::Updating | UpdateState::RollbackStarted)) => {
+                if let Some(update) = service.update_status.as_ref().filter(|it| it.started_at.is_ahead_of(now)) {
+                    self.set_status(service, status(state, now, &update.message));
+                }
+            }
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
                 // A new image is monitored even if no old task runs, as in a service that was asleep.
                 let is_new_image = state.is_none() && self.plan.view().is_installing_image(service);
@@ -68,6 +72,7 @@ impl ServiceReconciler<'_> {
                     self.plan.wake(until);
                 }
                 Progress::Done(since) => {
+                    let since = since.believed(now);
                     last_done = last_done.max(since);
                     // swarmkit's updater pauses after each slot. Slots that were done before this update began do not
                     // count.

@@ -196,7 +196,7 @@ impl<'a> Rollback<'a> {
                 && !self.failed.content.is_migration(&service.spec.name)
             {
                 self.is_done = false;
-                if self.plan.has_come(self.rollout.since.plus(LOGS_KEPT)) {
+                if self.plan.has_come(self.rollout.since.believed(self.plan.now()).plus(LOGS_KEPT)) {
                     self.plan.remove_if_possible(Change::RemoveService { service_id: service.id.clone() });
                 }
             }

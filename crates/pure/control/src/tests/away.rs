@@ -332,7 +332,7 @@ fn a_clock_that_jumps_a_day_does_not_end_the_delay_that_a_host_keeps() {
     (world.steady_since, world.forgetful) = (world.now, true);
     world.pass(secs(1));
     assert!(!is_given_up(&world), "the next task's host would stop waiting");
-    world.pass(secs(120));
+    world.pass(skep_model::clock::DOUBT);
     assert!(is_given_up(&world));
 }
 

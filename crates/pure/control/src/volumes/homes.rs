@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::volume::{Home, HostVolumes, Origin, SpentCopy, Volume};
+use skep_model::volume::{Home, HostVolumes, Origin, SPENT_KEPT, SpentCopy, Volume};
 use skep_store::View;
 
 use super::backups::is_being_restored;
@@ -66,6 +66,14 @@ fn follow_home(view: &View, record: &mut Record) {
 /// Has spent copies removed when their time is over, but never while the home's data is out of reach.
 pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
     let (view, now) = (plan.view().clone(), plan.now());
+    // The time that is stored lasts through restarts of the leader.
+    for until in record.status.spent.iter_mut().filter_map(|copy| copy.kept_until.as_mut()) {
+        if until.is_ahead_of(now.plus(SPENT_KEPT)) {
+            *until = now.plus(SPENT_KEPT);
+        } else if *until != SpentCopy::AT_ONCE {
+            *until = plan.removal_time(*until, SPENT_KEPT);
+        }
+    }
     if record.home().is_none() || record.is_at_hand(&view) {
         for copy in &mut record.status.spent {
             copy.kept_until.take_if(|until| *until <= now);
@@ -73,7 +81,11 @@ pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
     }
     let (name, spec) = (&record.name, &record.spec);
     record.status.spent.retain(|copy| !is_gone(&view, name, spec, copy));
-    record.status.failure.take_if(|failure| failure.retry_at.is_none() && failure.at.plus(FAILURE_SHOWN) <= now);
+    let failure = &mut record.status.failure;
+    failure.take_if(|failure| failure.retry_at.is_none() && failure.at.believed(now).plus(FAILURE_SHOWN) <= now);
+    if let Some(failure) = failure.as_mut().filter(|failure| failure.at.is_ahead_of(now)) {
+        (failure.at, failure.retry_at) = (now, Some(now));
+    }
     for until in record.status.spent.iter().filter_map(|copy| copy.kept_until).filter(|until| *until > now) {
         plan.wake(until);
     }

@@ -91,18 +91,18 @@ fn refuse_request(volumes: &mut [Record], reason: &str, now: Timestamp) {
 }
 
 /// Ends an attempt without a switch. The target may have completed its copy meanwhile, which is then of no use.
-pub(super) fn cancel(volume: &mut Record, now: Timestamp) -> Option<Move> {
+pub(super) fn cancel(volume: &mut Record) -> Option<Move> {
     let moving = volume.status.moving.take()?;
     if moving.is_finishing() {
         let key = volume.spec.marker(moving.epoch).key();
-        volume.status.spent.push(SpentCopy { node: moving.to.clone(), key, kept_until: Some(now) });
+        volume.status.spent.push(SpentCopy { node: moving.to.clone(), key, kept_until: Some(SpentCopy::AT_ONCE) });
     }
     Some(moving)
 }
 
 fn fail(volumes: &mut [Record], reason: &str, now: Timestamp) {
     for volume in volumes {
-        if let Some(moving) = cancel(volume, now) {
+        if let Some(moving) = cancel(volume) {
             note_failure(volume, moving.cause, reason, now);
         }
         volume.spec.move_to = None;

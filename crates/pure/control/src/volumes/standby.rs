@@ -33,7 +33,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
         plan.part(group.part(), |plan| {
             let mut volumes = records.with_home(&*group.names);
             for volume in &mut volumes {
-                volume.status.failover.take_if(|failover| failover.at.plus(FAILOVER_SHOWN) <= now);
+                volume.status.failover.take_if(|failover| failover.at.believed(now).plus(FAILOVER_SHOWN) <= now);
                 volume.status.lacks_standby = None;
                 if is_in_the_way(volume) {
                     volume.retire_standby(now);

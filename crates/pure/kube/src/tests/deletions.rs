@@ -78,8 +78,8 @@ fn a_deleted_namespace_keeps_its_policies_until_its_pods_have_ended() {
 #[test]
 fn a_refused_deletion_does_not_hold_up_the_sweep() {
     let cluster = deleted_shop(&[&plain("Secret", "shop", "one"), &plain("Secret", "shop", "two")]);
-    let (first, _) = sweep(cluster.view(), cluster.now, &BTreeSet::new()).unwrap();
-    let (second, _) = sweep(cluster.view(), cluster.now, &[first].into()).unwrap();
+    let (first, _) = sweep(cluster.view(), cluster.now, cluster.now, &BTreeSet::new()).unwrap();
+    let (second, _) = sweep(cluster.view(), cluster.now, cluster.now, &[first].into()).unwrap();
     assert_eq!(second.name, "two");
 }
 

@@ -18,8 +18,14 @@ use crate::{events, namespaces, storage, workloads};
 const POLICIES: [&str; 3] = ["authorizationpolicies", "networkpolicies", "peerauthentications"];
 
 /// Returns the next write that changes something, with its object. One that fails must not hold up the others, so the
-/// caller names in `refused` the objects whose writes the door or the store has refused.
-pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Option<(ObjectName, Intent)> {
+/// caller names in `refused` the objects whose writes the door or the store has refused. The clock has run without a
+/// jump since `steady_since`.
+pub fn sweep(
+    view: &View,
+    now: Timestamp,
+    steady_since: Timestamp,
+    refused: &BTreeSet<ObjectName>,
+) -> Option<(ObjectName, Intent)> {
     let terminating = view.terminating_documents();
     let mut due = Vec::from_iter(terminating.filter_map(|stored| ObjectName::parse(stored.name)));
     let closing =
@@ -42,7 +48,7 @@ pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Opt
         contents.retain(|name| !POLICIES.contains(&name.resource.as_str()) || !guarded.contains(&name.namespace));
         due.extend(contents);
     }
-    due.extend(expiries(view).filter(|(at, _)| *at <= now).map(|(_, name)| name));
+    due.extend(expiries(view, steady_since).filter(|(at, _)| *at <= now).map(|(_, name)| name));
     due.retain(|name| !refused.contains(name));
     let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, delete));
     let abandoned = owners::abandoned(view).filter(|name| !refused.contains(name));
@@ -60,14 +66,14 @@ pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Opt
 }
 
 /// The time at which [`sweep`] has work without a change of the View.
-pub fn next_sweep(view: &View) -> Option<Timestamp> {
+pub fn next_sweep(view: &View, steady_since: Timestamp) -> Option<Timestamp> {
     let is_undeleted = |name: &ObjectName| view.document(name).is_some_and(|stored| !stored.spec.is_terminating);
-    expiries(view).filter(|(_, name)| is_undeleted(name)).map(|(at, _)| at).min()
+    expiries(view, steady_since).filter(|(_, name)| is_undeleted(name)).map(|(at, _)| at).min()
 }
 
-fn expiries(view: &View) -> impl Iterator<Item = (Timestamp, ObjectName)> {
+fn expiries(view: &View, steady_since: Timestamp) -> impl Iterator<Item = (Timestamp, ObjectName)> {
     let evicted = workloads::pods::evicted(view).map(|name| (Timestamp::ZERO, name));
-    workloads::expiries(view).into_iter().chain(evicted).chain(events::expiries(view))
+    workloads::expiries(view, steady_since).into_iter().chain(evicted).chain(events::expiries(view))
 }
 
 fn delete(write: &mut Write<'_>) {

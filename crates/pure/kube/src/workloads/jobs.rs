@@ -168,12 +168,13 @@ fn status_of_dockers(tally: &PodCounts<'_>, object: &Value) -> Value {
 }
 
 /// The finished Jobs that have a time to live, each with the time of its deletion.
-pub(crate) fn expiries(view: &View) -> Vec<(Timestamp, ObjectName)> {
+pub(crate) fn expiries(view: &View, steady_since: Timestamp) -> Vec<(Timestamp, ObjectName)> {
     let expiries = view.all::<WorkloadProgress>().filter_map(|progress| {
         let end = progress.spec.jobs.first()?.ended_at?;
         let workload = view.find_service(progress.name).ok()?.spec.workload.as_ref()?;
         let WorkloadRules::Job(JobRules { time_to_live: Some(time), .. }) = workload.rules else { return None };
-        (workload.object.resource == "jobs").then(|| (end.plus(time), workload.object.clone()))
+        let due = skep_model::clock::removal_time(end.plus(time), time, steady_since);
+        (workload.object.resource == "jobs").then(|| (due, workload.object.clone()))
     });
     expiries.collect()
 }

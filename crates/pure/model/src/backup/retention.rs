@@ -3,17 +3,21 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::{Consistency, Snapshot};
 use crate::Timestamp;
+use crate::clock::DOUBT;
 use crate::error::{Invalid, invalid};
 
 const HOUR_NANOS: i64 = 3_600_000_000_000;
 const DAY_NANOS: i64 = 24 * HOUR_NANOS;
 const MAX_COUNT: u32 = 10_000;
+/// A longer time between two snapshots may be a jump of the clock.
+const LONGEST_USUAL_GAP: Duration = Duration::from_hours(8 * 24);
 /// 1 January 1970 was a Thursday, and weeks begin on Monday.
 const DAYS_SINCE_MONDAY: i64 = 3;
 
@@ -65,7 +69,8 @@ impl Retention {
     /// - the newest snapshot, the newest one that is not `live`, and the newest one that is not empty;
     /// - those whose ids are in `keep`, and those that prove the time of another wrong;
     /// - those that skep did not make, or that have another [owner](super::Details::owner);
-    /// - those dated after `now`. They count for no rule, so a wrong clock cannot push out the real ones.
+    /// - those dated after `now`. They count for no rule, so a wrong clock cannot push out the real ones;
+    /// - those that the rule keeps without the last day's, if these follow a long gap. The clock may be ahead now.
     pub fn expired<'a>(
         &self,
         snapshots: &'a [Snapshot],
@@ -84,6 +89,7 @@ impl Retention {
         let mut kept: BTreeSet<&String> = keep.iter().collect();
         let own = Vec::from_iter(candidates.iter().copied().filter(|it| !it.details.is_extra && !it.is_hollow()));
         kept.extend(self.kept_of(&candidates).into_iter().chain(self.kept_of(&own)));
+        kept.extend([&candidates, &own].into_iter().flat_map(|all| self.kept_of(before_a_jump(all, now))));
         kept.extend(candidates.iter().find(|snapshot| snapshot.bytes > 0).map(|snapshot| &snapshot.id));
         let exists = |id: &String| snapshots.iter().any(|snapshot| snapshot.id == *id);
         kept.extend(candidates.iter().filter(|it| it.details.supersedes.iter().any(exists)).map(|it| &it.id));
@@ -107,6 +113,15 @@ impl Retention {
             kept.extend(periods.take(count as usize).map(|snapshots| &snapshots[0].id));
         }
         kept
+    }
+}
+
+/// Returns the snapshots before a long gap that has ended within [`DOUBT`]. The newest comes first.
+fn before_a_jump<'a, 'b>(snapshots: &'a [&'b Snapshot], now: Timestamp) -> &'a [&'b Snapshot] {
+    let (recent, older) = snapshots.split_at(snapshots.partition_point(|it| now.since(it.moment) < DOUBT));
+    match recent.last().zip(older.first()) {
+        Some((after, before)) if after.moment.since(before.moment) > LONGEST_USUAL_GAP => older,
+        Some(_) | None => &[],
     }
 }
 
@@ -226,6 +241,14 @@ mod tests {
         all[1].details.supersedes = vec![hours[2].to_owned()];
         assert_eq!(newest(&all, "2026-06-01T00"), hours[1]);
         assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), hours[1..]);
+    }
+
+    #[test]
+    fn snapshots_under_a_clock_that_is_months_ahead_push_out_none_for_a_day() {
+        let hours = ["2025-11-29T00", "2025-11-30T00", "2025-12-01T00", "2026-05-31T22", "2026-05-31T23"];
+        let (all, rule) = (snapshots(&hours), Retention { daily: 2, ..Retention::default() });
+        assert_eq!(kept(rule, &all, &[]), [hours[1], hours[2], hours[4]]);
+        assert!(rule.expired(&all, "", &[], moment("2026-06-02T00")).contains(&&all[1]));
     }
 
     #[test]

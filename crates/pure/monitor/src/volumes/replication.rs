@@ -136,14 +136,16 @@ fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
     let copies = Vec::from_iter(pair.sides().map(|side| copy(view, pair, side)));
     let has_valid_one = copies.iter().any(|copy| [UP_TO_DATE, FROZEN].contains(&copy.state.as_str()));
     let used_bytes = copy_of(view, &pair.home).and_then(|copy| copy.used_bytes);
-    let takeover = pair.takeover.as_ref().filter(|takeover| now.since(takeover.at) < TAKEOVER_SHOWN).map(|takeover| {
-        let from = hostname(view, &takeover.from);
-        let summary = format!(
-            "Its second copy took over from {from} at {}, with every synced write.",
-            takeover.at.whole_seconds()
-        );
-        TakeoverRow { at: takeover.at.to_string(), from, summary }
-    });
+    let takeover = pair.takeover.as_ref().filter(|takeover| now.since(takeover.at.believed(now)) < TAKEOVER_SHOWN).map(
+        |takeover| {
+            let from = hostname(view, &takeover.from);
+            let summary = format!(
+                "Its second copy took over from {from} at {}, with every synced write.",
+                takeover.at.whole_seconds()
+            );
+            TakeoverRow { at: takeover.at.to_string(), from, summary }
+        },
+    );
     ReplicationRow {
         valid_copies: if is_in_sync(view, pair) { 2 } else { has_valid_one.into() },
         bytes: Some(pair.bytes),

@@ -24,7 +24,7 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> O
     let marker = volume.spec.marker(standby.epoch);
     let copy = report(view, &standby.node).and_then(|report| report.standby(volume.name, &marker));
     let moment = copy.and_then(|copy| copy.moment);
-    let is_old = |since: Timestamp| now.since(since) > standby.stale_after();
+    let is_old = |since: Timestamp| now.since(since.believed(now)) > standby.stale_after();
     let (state, failing, summary) = match (copy.and_then(|copy| copy.problem.as_ref()), moment) {
         _ if !is_up => ("unreachable", true, format!("Its standby is on {host}, which is down.")),
         (Some(problem), _) => {

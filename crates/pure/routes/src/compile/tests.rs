@@ -201,7 +201,7 @@ fn private_names_and_broken_resolvers_never_go_to_the_public_authority() {
 fn certificates_are_due_by_their_issuer_and_lifetime() {
     let day = |number: i64| Timestamp::from_secs(number * 86_400);
     for (name, issuer, due) in
-        [("x.a", Some("local"), 60), ("x.a", None, 89), ("x.a", Some("staging"), 0), ("x.y.a", None, 0)]
+        [("x.a", Some("local"), 80), ("x.a", None, 89), ("x.a", Some("staging"), 0), ("x.y.a", None, 0)]
     {
         let held = Validity {
             names: vec!["*.a".into()],

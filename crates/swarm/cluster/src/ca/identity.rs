@@ -68,4 +68,9 @@ impl Identity {
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.not_after < now.0 / 1_000_000_000
     }
+
+    /// False if it has expired or has not begun. TLS accepts such a certificate from a client, which may only renew it.
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        (self.not_before..=self.not_after).contains(&(now.0 / 1_000_000_000))
+    }
 }

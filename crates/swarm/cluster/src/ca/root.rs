@@ -1,15 +1,17 @@
 //! The root key, and signing with it.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber,
 };
 use sha2::{Digest, Sha256};
+use skep_model::clock::authority_dates;
 use skep_model::cluster::RootCa;
 use skep_model::node::Role;
-use skep_model::{ClusterId, NodeId};
+use skep_model::{ClusterId, NodeId, Timestamp};
+use skep_os::clock::now;
 
 use super::certificate::{BACKDATE, CaCertificate, hex_of};
 use super::identity::role_ou;
@@ -31,10 +33,13 @@ pub fn root_digest(cert_pem: &str) -> String {
 }
 
 fn set_validity(params: &mut CertificateParams, life: Duration) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + now.saturating_sub(BACKDATE);
-    params.not_after = epoch + now + life;
+    let now = now();
+    set_dates(params, (now.minus(BACKDATE), now.plus(life)));
+}
+
+fn set_dates(params: &mut CertificateParams, (start, end): (Timestamp, Timestamp)) {
+    [params.not_before, params.not_after] =
+        [start, end].map(|time| rcgen::date_time_ymd(1970, 1, 1) + time.since(Timestamp::ZERO));
 }
 
 fn random_serial() -> SerialNumber {
@@ -94,7 +99,7 @@ impl Signer {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(random_serial());
-        set_validity(&mut params, ROOT_LIFE);
+        set_dates(&mut params, authority_dates(now(), ROOT_LIFE));
         let cert_pem = params.self_signed(&key)?.pem();
         Ok(RootCa { digest: root_digest(&cert_pem), key_pem: key.serialize_pem(), cert_pem, ..RootCa::default() })
     }

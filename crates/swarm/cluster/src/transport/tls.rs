@@ -158,7 +158,8 @@ pub(super) fn stranger_config() -> Result<Arc<ClientConfig>> {
     Ok(Arc::new(config))
 }
 
-/// Accepts members whose certificate has expired, so that they can request a new one. Every other call checks the date.
+/// Accepts members whose certificate has expired or has not begun, so that they can request a new one. Every other call
+/// checks the dates.
 #[derive(Debug)]
 struct LateMembers(Arc<dyn ClientCertVerifier>);
 
@@ -178,8 +179,12 @@ impl ClientCertVerifier for LateMembers {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self.0.verify_client_cert(end_entity, intermediates, now);
-        let Err(rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. })) =
-            &verified
+        let Err(rustls::Error::InvalidCertificate(
+            CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. },
+        )) = &verified
         else {
             return verified;
         };

@@ -93,7 +93,7 @@ impl Node {
     /// Name, start and end of the certificates whose end would break something.
     pub fn certificates_in_use(&self) -> Vec<(String, Timestamp, Timestamp)> {
         let Ok(view) = self.view() else { return Vec::new() };
-        let served = certificates::in_use(&view, &describe).into_iter().map(|it| (it.names.join(", "), it));
+        let served = certificates::in_use(&view, &describe, now()).into_iter().map(|it| (it.names.join(", "), it));
         let root = view.cluster().and_then(|cluster| describe(&cluster.root_ca.cert_pem));
         let named = served.chain(root.map(|root| ("the swarm's root".to_owned(), root)));
         named.map(|(name, it)| (name, it.not_before, it.not_after)).collect()

@@ -8,7 +8,7 @@
 //! | no certificate | a token decides | no | no | no |
 //! | worker | renews its own | yes, of itself | no | no |
 //! | manager | renews its own | yes, of itself | yes | yes |
-//! | expired, of a living node | renews its own | no | no | no |
+//! | expired or not begun, of a living node | renews its own | no | no | no |
 //! | removed, demoted, another swarm's | no | no | no | no |
 //!
 //! Only `Raft` calls reach managers that may lag behind. Such a manager accepts nodes that it does not know yet, and
@@ -28,7 +28,7 @@ use super::Manager;
 use crate::agent_loop::REMOVED;
 use crate::clock::now;
 
-/// Returns the caller's identity if its certificate is of this swarm and has not expired, and this manager does not
+/// Returns the caller's identity if its certificate is of this swarm and is valid now, and this manager does not
 /// know the node to be removed.
 fn bearer<T>(request: &Request<T>, manager: &Manager, view: &View) -> Result<Identity, Status> {
     let identity = peer_of(request)?
@@ -39,6 +39,10 @@ fn bearer<T>(request: &Request<T>, manager: &Manager, view: &View) -> Result<Ide
     }
     if identity.has_expired(now()) {
         return Err(Status::unauthenticated("the certificate of this node has expired; it must be renewed first"));
+    }
+    if !identity.is_valid(now()) {
+        let text = "the certificate of this node is not valid yet; check the clocks of this node and of the manager";
+        return Err(Status::unauthenticated(text));
     }
     if view.node(&identity.node_id).is_none() && view.revoked(&identity.node_id).is_some() {
         return Err(removed());

@@ -24,7 +24,7 @@ pub(super) struct WriterTask {
 
 impl WriterTask {
     pub(super) fn new(consensus: Consensus, term: u64, audit: AuditLog, handle: LoopHandle) -> Self {
-        Self { consensus, term, writer: Writer::new(term), clock: SteadyClock::new(), audit, handle }
+        Self { consensus, term, writer: Writer::new(term), clock: SteadyClock::default(), audit, handle }
     }
 
     /// Runs until leadership is over. `is_restart` says that another writer has run in this reign.

@@ -12,6 +12,9 @@ use super::Member;
 use crate::clock::now;
 use crate::failed_call::cause;
 
+/// Longest wait between two looks at the clock, which somebody may set.
+const CLOCK_CHECK: Duration = Duration::from_secs(10);
+
 impl Member {
     /// Returns false if the caller has to try again.
     pub(super) async fn follow_trust(&self, wanted: Option<Trust>) -> Result<bool> {
@@ -27,9 +30,18 @@ impl Member {
         }
     }
 
-    pub(super) fn renew_in(&self, random: u16) -> Duration {
-        let identity = &self.tls.current().identity;
-        renew_in(identity.issued_at(), identity.not_after, now().0 / 1_000_000_000, random)
+    /// Waits until the certificate is due, has expired, or has not begun.
+    pub(super) async fn renewal_due(&self, random: u16) {
+        loop {
+            let (current, now) = (self.tls.current(), now());
+            let identity = &current.identity;
+            let from = if identity.is_valid(now) { now.0 / 1_000_000_000 } else { identity.not_after };
+            let rest = renew_in(identity.issued_at(), identity.not_after, from, random);
+            tokio::time::sleep(rest.min(CLOCK_CHECK)).await;
+            if rest <= CLOCK_CHECK {
+                return;
+            }
+        }
     }
 
     pub(super) async fn renew(&self) -> Result<()> {
@@ -56,8 +68,8 @@ impl Member {
                 Err(status) => last = NodeError::Internal(cause(&status)),
             }
         }
-        // Once all managers' certificates have expired, no other manager can issue one.
-        match self.manager().filter(|_| self.tls.current().identity.has_expired(now())) {
+        // While no manager's certificate is valid, no other manager can issue one.
+        match self.manager().filter(|_| !self.tls.current().identity.is_valid(now())) {
             Some(manager) => self.take_up(&manager.issue_to_itself(&issue.request_pem).await?, &key),
             None => Err(last),
         }

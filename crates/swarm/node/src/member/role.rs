@@ -84,7 +84,7 @@ impl Member {
                         changed = wanted.changed() => if changed.is_err() { return },
                         () = async {
                             tokio::select! {
-                                () = tokio::time::sleep(self.renew_in(random)) => {}
+                                () = self.renewal_due(random) => {}
                                 () = self.certificates.exposed() => {}
                             }
                         } => if let Err(error) = self.renew().await {

@@ -277,7 +277,10 @@ impl Orders {
             }
             own => {
                 let signer = self.authority(own.name()).await?;
-                Ok(authority::issue(&signer, &order.name)?)
+                let view = self.consensus.view();
+                let issued = view.get::<Certificate>(&order.name).and_then(|stored| stored.status.issued.as_ref());
+                let replaced = issued.and_then(|issued| describe(&issued.bundle));
+                Ok(authority::renew(&signer, &order.name, replaced.as_ref())?)
             }
         }
     }

@@ -64,6 +64,7 @@ impl HostProxy {
         let mut sent = locked(&self.sent);
         sent.inputs = Some(Inputs {
             routes,
+            awaits_secrets: !is_fresh,
             endpoints: skep_agent::proxy::endpoints(set, node_id),
             overlays: self.sockets.overlays(),
             hostname: self.hostname.get(),

@@ -28,6 +28,9 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 pub(super) struct Inputs {
     /// The part of the assignments that concerns the proxy.
     pub(super) routes: AssignmentSet,
+    /// See [`Plan::awaits_secrets`].
+    #[serde(default)]
+    pub(super) awaits_secrets: bool,
     pub(super) endpoints: Endpoints,
     /// See [`ProxySockets::overlays`].
     pub(super) overlays: Vec<(Ipv4Net, Option<PathBuf>)>,
@@ -99,7 +102,7 @@ impl Default for ProxyService {
 
 impl Service for ProxyService {
     fn set(&mut self, inputs: &[u8], inherited: companion::Sockets) -> io::Result<()> {
-        let Inputs { routes, endpoints, overlays, hostname, dashboard_socket, wake_socket, authority } =
+        let Inputs { routes, awaits_secrets, endpoints, overlays, hostname, dashboard_socket, wake_socket, authority } =
             skep_store::messagepack::decode(inputs).map_err(io::Error::other)?;
         let has_changed = self.routes != routes;
         if has_changed {
@@ -115,6 +118,7 @@ impl Service for ProxyService {
             config: self.config.clone(),
             endpoints,
             secrets: self.routes.secrets.values().cloned().collect(),
+            awaits_secrets,
             ports: free_ports.map(|(port, _)| *port).collect(),
             hostname,
             dashboard: self.dashboard.clone(),

@@ -13,3 +13,4 @@ mod locks;
 mod managers;
 mod places;
 mod run;
+mod wrong_clock;

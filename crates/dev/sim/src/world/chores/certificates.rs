@@ -128,9 +128,11 @@ impl World {
         let view = self.log.view(host);
         let Some(stored) = view.get::<Certificate>(&order.name) else { return };
         let issued_at = stored.status.issued.as_ref().and_then(|issued| Some(describe(&issued.bundle)?.not_before));
-        let failed_at = stored.status.failure.as_ref().map(|failure| failure.at);
         let clock = self.hosts[host.0].clock(self.now);
-        let is_held_back = stored.status.failure.as_ref().is_some_and(|failure| failure.retry_after > Some(clock));
+        let issued_at = issued_at.filter(|at| !at.is_ahead_of(clock));
+        let failure = stored.status.failure.as_ref().filter(|failure| !failure.at.is_ahead_of(clock));
+        let failed_at = failure.map(|failure| failure.at);
+        let is_held_back = failure.is_some_and(|failure| failure.retry_after > Some(clock));
         if is_held_back || issued_at.max(failed_at).is_some_and(|last| clock.since(last) < LIFETIME / 3) {
             self.violated(format!("\"orders keep to rate limits\": {host} orders {} again too soon", order.name));
         }

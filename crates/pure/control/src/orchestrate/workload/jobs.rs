@@ -91,7 +91,9 @@ impl ServiceReconciler<'_> {
                         |newer: &&JobRecord| newer.ended_at.is_some() && has_succeeded(newer) == has_succeeded(&job);
                     let limit = if has_succeeded(&job) { rules.kept_successes } else { rules.kept_failures };
                     (kept.iter().filter(is_alike).count() as u64) < limit
-                        && rules.time_to_live.is_none_or(|time| !self.plan.has_come(end.plus(time)))
+                        && rules
+                            .time_to_live
+                            .is_none_or(|time| !self.plan.has_come(self.plan.removal_time(end.plus(time), time)))
                 }
             };
             kept.extend(is_kept.then_some(job));
@@ -210,7 +212,7 @@ impl ServiceReconciler<'_> {
         let in_a_row = Vec::from_iter(failures.filter(|at| Some(*at) > last_success));
         let Some(last) = in_a_row.iter().max() else { return false };
         let delay = in_a_row.iter().skip(1).fold(FIRST_BACKOFF, |delay, _| (delay * 2).min(LONGEST_BACKOFF));
-        !self.plan.has_come(last.plus(delay))
+        !self.plan.has_come(last.believed(self.plan.now()).plus(delay))
     }
 }
 

@@ -141,7 +141,9 @@ impl ServiceReconciler<'_> {
     fn is_available(&mut self, task: &Task, min_ready: Duration) -> bool {
         self.plan.view().is_up(task)
             && (min_ready.is_zero()
-                || task.ready_since().is_some_and(|since| self.plan.has_come(since.plus(min_ready))))
+                || task
+                    .ready_since()
+                    .is_some_and(|since| self.plan.has_come(since.believed(self.plan.now()).plus(min_ready))))
     }
 
     fn progress(&self, service: &Service) -> WorkloadProgress {

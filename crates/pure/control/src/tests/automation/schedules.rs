@@ -168,3 +168,45 @@ fn the_labels_of_swarm_cronjob_count_once_the_setting_is_on() {
     world.pass(2 * MINUTE);
     assert_eq!((states(&world, &id), world.containers()), (vec![Running, Skipped], 1));
 }
+
+#[test]
+fn a_clock_that_was_behind_repeats_no_run() {
+    let mut world = swarm(1);
+    world.set_clock(world.now.plus(240 * HOUR));
+    let id = world.automate("job", "skep.cron=@hourly", |spec| spec.task.container.image = "done".into());
+    world.pass(HOUR + MINUTE);
+    let right = world.now;
+    world.set_clock(right.minus(200 * HOUR));
+    world.set_clock(right);
+    assert_eq!(states(&world, &id), [Succeeded]);
+    world.pass(HOUR);
+    assert_eq!(states(&world, &id), [Succeeded, Succeeded]);
+}
+
+#[test]
+fn a_clock_that_was_behind_repeats_no_command() {
+    use crate::automation::commands::{Step, next};
+    let mut world = swarm(1);
+    let mut settings = Settings::default();
+    settings.set(OTHER_TOOLS.key, Some("true".into())).unwrap();
+    world.apply(vec![world.view().put(Resource::new(ONLY, settings))]);
+    let labels = "ofelia.enabled=true; ofelia.job-exec.a.schedule=@hourly; ofelia.job-exec.a.command=env";
+    let id = world.automate("app", labels, |_| ());
+    let begun = world.now.plus(240 * HOUR);
+    let due = begun.plus(HOUR);
+    let mut starts = Vec::new();
+    for shown in [begun, due, due.minus(200 * HOUR), due.plus(MINUTE), due.plus(HOUR)] {
+        world.set_clock(shown);
+        loop {
+            match next(world.view(), world.view().service(&id).unwrap(), &|_| false, shown) {
+                Step::Wait(_) => break,
+                Step::Write(change) => world.apply(vec![change]),
+                Step::Start { change, .. } => {
+                    starts.push(shown);
+                    world.apply(vec![change]);
+                }
+            }
+        }
+    }
+    assert_eq!(starts, [due, due.plus(HOUR)]);
+}

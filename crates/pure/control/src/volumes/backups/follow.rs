@@ -59,7 +59,7 @@ fn follow_schedule(history: &mut BackupHistory, schedule: Option<Schedule>, now:
     }
     if history.schedule.is_none() {
         for failure in [&mut history.failure, &mut history.upkeep_failure] {
-            failure.take_if(|failure| failure.at.plus(FAILURE_SHOWN) <= now);
+            failure.take_if(|failure| failure.at.believed(now).plus(FAILURE_SHOWN) <= now);
         }
     }
 }

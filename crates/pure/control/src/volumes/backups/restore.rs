@@ -186,7 +186,7 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
         {
             note_source(scene, &name, &source.snapshot);
         }
-        moves::cancel(&mut volume, now);
+        moves::cancel(&mut volume);
         volume.retire_standby(now);
         // Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
         if volume.is_at_hand(scene.view) {

@@ -31,7 +31,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
     for volume in volumes.iter_mut() {
         let is_apart = |moving: &Move| moving.to != leading.to || moving.is_finishing() != leading.is_finishing();
         if volume.status.moving.as_ref().is_some_and(is_apart) {
-            cancel(volume, now);
+            cancel(volume);
         }
     }
     let has_arrived = |volume: &Record, moving: &Move| {
@@ -53,7 +53,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
     let folders = Folders::of(&view, group, None);
     let is_ready_to_finish = folders.is_answered && moving(volumes).all(|(v, m)| has_caught_up(&view, v, m));
     if is_outdated(&view, group, volumes, &leading) || folders.refusal(&leading.to).is_some() {
-        volumes.iter_mut().for_each(|volume| drop(cancel(volume, now)));
+        volumes.iter_mut().for_each(|volume| drop(cancel(volume)));
     } else if is_ready_to_finish && may_pause(plan, uses, records, group) {
         for moving in volumes.iter_mut().filter_map(|volume| volume.status.moving.as_mut()) {
             moving.phase = Phase::Finishing(now);

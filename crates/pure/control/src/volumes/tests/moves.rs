@@ -334,6 +334,26 @@ fn a_start_first_update_stops_the_old_task_while_the_data_is_copied() {
 }
 
 #[test]
+fn the_source_is_kept_for_a_day_after_a_wrong_clock_was_corrected() {
+    let right = skep_model::Timestamp::from_secs(1_800_000_000);
+    for shown in [right.plus(DAY * 182), right.minus(DAY * 182)] {
+        let mut world = swarm(2);
+        world.set_clock(right);
+        world.database("db", "data", |_| {});
+        world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+        world.copy();
+        world.copy();
+        world.set_clock(shown);
+        world.pass(DAY / 2);
+        world.set_clock(right.plus(DAY / 2));
+        world.pass(DAY - SECOND);
+        assert_eq!(world.disk("n1").report.set_aside.len(), 1, "{shown}");
+        world.pass(SECOND);
+        assert_eq!(world.disk("n1").report.set_aside.len(), 0, "{shown}");
+    }
+}
+
+#[test]
 fn the_source_is_kept_while_the_new_home_is_down_and_can_be_promoted() {
     let (mut world, db) = moved();
     world.kill("n2");

@@ -76,6 +76,18 @@ fn a_certificate_is_ready_only_while_its_secret_has_a_valid_one() {
 }
 
 #[test]
+fn a_certificate_that_has_not_begun_is_signed_again() {
+    let mut cluster = Cluster::new();
+    let right = cluster.now;
+    put(&mut cluster, "Issuer", "selfSigned: {}").unwrap();
+    put(&mut cluster, "Certificate", WEB).unwrap();
+    for (shown, tries) in [(right.plus(DAY * 182), 1), (right, 1), (right, 0)] {
+        cluster.now = shown;
+        assert_eq!((lead(&mut cluster, None), &*readiness(&cluster, "certificates")), (tries, "Ready"));
+    }
+}
+
+#[test]
 fn a_new_certificate_keeps_a_secret_that_was_made_for_the_same_spec() {
     let mut cluster = Cluster::new();
     put(&mut cluster, "Issuer", "selfSigned: {}").unwrap();
