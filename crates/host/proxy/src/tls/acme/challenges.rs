@@ -70,23 +70,24 @@ impl<'a> Proof<'a> {
     /// Answers the order's challenges and waits for the verdict.
     pub(super) async fn give(self, order: &mut Order, publish: &Publish<'_>) -> Result<(), Error> {
         let mut records = Vec::new();
-        let mut outcome = self.present(order, publish, &mut records).await;
-        if outcome.is_ok() {
+        let name = self.names.first().map(|(name, _)| name);
+        let outcome = async {
             // A wildcard and its domain share a record, so the server may look only when all answers are there.
+            let with_choice = self.present(order, publish, &mut records).await?;
             if join_all(records.iter().map(DnsRecord::spread)).await.contains(&false) {
-                let name = self.names.first().map(|(name, _)| name);
                 tracing::warn!(name, "the zone's name servers did not show the record of a challenge; trying anyway");
             }
-            outcome = self.validate(order).await;
-            if matches!(outcome, Err(Error::Acme(_) | Error::OrderRefused))
-                && let Ok(Some(failed)) = self.failed_challenge(order).await
+            let verdict = self.validate(order).await;
+            if matches!(verdict, Err(Error::Acme(_) | Error::OrderRefused))
+                && let Ok(Some(failed)) = failed_challenge(order, &with_choice).await
             {
-                outcome = Err(Error::ChallengesFailed(vec![failed]));
+                return Err(Error::ChallengesFailed(vec![failed]));
             }
-        }
+            verdict
+        };
+        let outcome = outcome.await;
         for record in records {
             if let Err(error) = record.apply(Action::Cleanup).await {
-                let name = self.names.first().map(|(name, _)| name);
                 tracing::warn!(name, %error, "cannot remove the DNS record of a challenge");
             }
         }
@@ -94,19 +95,22 @@ impl<'a> Proof<'a> {
     }
 
     /// Puts the answer to each open challenge where the server will look for it. The caller must remove the `records`
-    /// from DNS, also after an error.
+    /// from DNS, also after an error. Returns the URLs of the authorizations that have a second usable challenge.
     async fn present(
         self,
         order: &mut Order,
         publish: &Publish<'_>,
         records: &mut Vec<DnsRecord<'a>>,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<String>, Error> {
+        let mut with_choice = Vec::new();
         let mut authorizations = order.authorizations();
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
             if authorization.status != AuthorizationStatus::Pending {
                 continue;
             }
-            let (name, how) = (authorization.identifier().to_string(), self.usable(&authorization)?[0]);
+            let usable = self.usable(&authorization)?;
+            with_choice.extend((usable.len() > 1).then(|| authorization.url().to_owned()));
+            let (name, how) = (authorization.identifier().to_string(), usable[0]);
             let challenge = authorization.challenge(kind_of(how)).ok_or(Error::NoAuthorization)?;
             let answer = challenge.key_authorization();
             match how {
@@ -126,7 +130,7 @@ impl<'a> Proof<'a> {
                 }
             }
         }
-        Ok(())
+        Ok(with_choice)
     }
 
     async fn validate(self, order: &mut Order) -> Result<(), Error> {
@@ -139,22 +143,22 @@ impl<'a> Proof<'a> {
         }
         poll(order, OrderStatus::Ready, VALIDATION_PATIENCE).await
     }
+}
 
-    /// Returns the first challenge for which the server has an error.
-    async fn failed_challenge(self, order: &mut Order) -> Result<Option<FailedChallenge>, Error> {
-        /// These concern the name, so that every challenge would fail.
-        const HOPELESS: [&str; 2] = ["urn:ietf:params:acme:error:dns", "urn:ietf:params:acme:error:caa"];
-        let mut authorizations = order.authorizations();
-        while let Some(mut authorization) = authorizations.next().await.transpose()? {
-            // Let's Encrypt lists only the challenge that was tried, once the authorization has failed.
-            let Ok(usable) = self.usable(&authorization) else { continue };
-            let mut challenges = authorization.refresh().await?.challenges.iter();
-            if let Some(problem) = challenges.find_map(|challenge| challenge.error.clone()) {
-                let is_hopeless = HOPELESS.contains(&problem.r#type.as_deref().unwrap_or_default());
-                let kind = name_of(&kind_of(usable[0])).to_owned();
-                return Ok(Some(FailedChallenge { kind, problem, has_alternative: usable.len() > 1 && !is_hopeless }));
-            }
+/// Returns the first challenge for which the server has an error. `with_choice` are the URLs of the authorizations that
+/// had a second usable challenge: once one has failed, the server lists only that.
+async fn failed_challenge(order: &mut Order, with_choice: &[String]) -> Result<Option<FailedChallenge>, Error> {
+    /// These concern the name, so that every challenge would fail.
+    const HOPELESS: [&str; 2] = ["urn:ietf:params:acme:error:dns", "urn:ietf:params:acme:error:caa"];
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        let had_choice = with_choice.iter().any(|url| url == authorization.url());
+        for challenge in &authorization.refresh().await?.challenges {
+            let Some(problem) = challenge.error.clone() else { continue };
+            let is_hopeless = HOPELESS.contains(&problem.r#type.as_deref().unwrap_or_default());
+            let kind = name_of(&challenge.r#type).to_owned();
+            return Ok(Some(FailedChallenge { kind, problem, has_alternative: had_choice && !is_hopeless }));
         }
-        Ok(None)
     }
+    Ok(None)
 }
