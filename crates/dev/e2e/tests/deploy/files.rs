@@ -135,5 +135,8 @@ fn a_registrys_image_is_fetched_before_any_service_changes_and_outlasts_a_prune(
 
     project.exits(0, "docker service rm shop_web");
     shell.soon("echo containers=$(docker -H $HOST2 ps -aq | wc -l)", "containers=0");
-    has(&project.exits(0, "docker -H $HOST2 image prune -af; docker -H $HOST2 images --digests"), &["node1:5000/web"]);
+    has(
+        &project.exits(0, "docker -H $HOST2 image prune -af; docker -H $HOST2 images --all --digests"),
+        &["node1:5000/web"],
+    );
 }

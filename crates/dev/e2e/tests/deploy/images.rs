@@ -1,8 +1,9 @@
 //! Images of a stack from a private registry, and images that its services mount.
 
 use skep_e2e::shell::Shell;
-use skep_e2e::{Lab, Registry, busybox_tar};
+use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
 
+use crate::deploy::git::{commit, serve};
 use crate::deploy::project::{DEPLOY, Project, has};
 
 const COMPOSE: &str = "
@@ -74,6 +75,80 @@ fn a_stored_login_serves_the_deploys_and_builds_of_its_stack_or_of_the_swarm() {
     );
     has(&shop.exits(0, "skep registry logout node1:5000"), &["keep the login", "shop_app", "plain"]);
     assert_eq!(shop.sh("skep registry ls --format '{{.Stack}} {{.Username}}'").ok(), "blog bee");
+}
+
+#[test]
+fn after_a_login_has_expired_a_task_gets_another_nodes_copy_or_the_login_that_is_stored_next() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "2", "--", "--insecure-registry", "node1:5000"]);
+    let Some(mut shell) = Shell::of(lab) else { return };
+    let registry = Registry::start_private(&shell.lab);
+    shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());
+    shell.sh("docker login -u bee -p honey node1:5000").ok();
+    for (name, replicas) in [("app", 1), ("tool", 0)] {
+        let image = format!("node1:5000/{name}");
+        shell
+            .lab
+            .docker_with_input(1, &["import", "-c", &format!("ENV NAME={name}"), "-", &image], &busybox_tar())
+            .ok();
+        let flags = "-d --with-registry-auth --init --restart-delay 1s --constraint node.hostname==node2";
+        shell.sh(&format!("docker push {image}; docker rmi {image}")).ok();
+        shell.sh(&format!("docker service create {flags} --name {name} --replicas {replicas} {image} sleep 1d")).ok();
+    }
+    shell.lab.await_running("app", 1);
+    registry.change_password();
+
+    let move_app = |from: usize, to: usize| {
+        let flags = format!("--constraint-rm node.hostname==node{from} --constraint-add node.hostname==node{to}");
+        shell.sh(&format!("docker service update -d {flags} app")).ok();
+        eventually(LATER, "the task runs on the next node", || !shell.lab.docker(to, "ps -q").ok().is_empty());
+    };
+    move_app(2, 3);
+    // The second copy serves as well as the first.
+    let id = shell.sh("export DOCKER_HOST=$HOST3; docker inspect -f {{.Image}} $(docker ps -q)").ok();
+    eventually(LATER, "node2 has lost its copy", || shell.lab.docker(2, &format!("rmi -f {id}")).code == 0);
+    move_app(3, 1);
+
+    shell.sh("docker service scale -d tool=1").ok();
+    let command = "`skep registry login node1:5000`";
+    shell.soon("docker service ps --no-trunc --format {{.Error}} tool", "node1:5000 refused the login");
+    shell.soon("skep service explain tool", &format!("Store a new one with {command}"));
+    shell.sh("echo pollen | skep registry login node1:5000 -u bee --password-stdin").ok();
+    shell.lab.await_running("tool", 1);
+    assert!(
+        !shell.sh("docker images --all --format {{.Repository}}").ok().contains("tool"),
+        "the worker pulled it itself"
+    );
+}
+
+#[test]
+fn a_followed_commit_is_built_and_pulled_with_the_stored_login_once_the_sent_one_has_expired() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "0", "--", "--insecure-registry", "node1:5000"]);
+    let Some(mut shell) = Shell::of(lab) else { return };
+    let registry = Registry::start_private(&shell.lab);
+    shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());
+    shell.sh("docker login -u bee -p honey node1:5000").ok();
+    for name in ["app:1", "app:2", "base:1"] {
+        let image = format!("node1:5000/{name}");
+        shell
+            .lab
+            .docker_with_input(1, &["import", "-c", &format!("ENV NAME={name}"), "-", &image], &busybox_tar())
+            .ok();
+        shell.sh(&format!("docker push {image}; docker rmi {image}")).ok();
+    }
+    let compose = "services:\n  app: {image: 'node1:5000/app:1', init: true, command: sleep 1d}\n";
+    let shop = Project::new(&shell, "shop", compose);
+    commit(&shop, "First");
+    shop.exits(0, &format!("{DEPLOY} -p shop --git {}#main --watch --interval 1s --with-registry-auth", serve(&shop)));
+
+    registry.change_password();
+    shop.exits(0, "echo pollen | skep registry login node1:5000 -u bee --password-stdin");
+    shop.write("Dockerfile", "FROM node1:5000/base:1\nENV A=1");
+    let built = "  built: {build: ., init: true, command: sleep 1d}\n";
+    shop.write("compose.yaml", &(compose.replace("app:1", "app:2") + built));
+    commit(&shop, "Second");
+    for name in ["app:2", "base:1"] {
+        shell.soon("docker inspect -f {{.Config.Env}} $(docker ps -q)", &format!("NAME={name}"));
+    }
 }
 
 #[test]

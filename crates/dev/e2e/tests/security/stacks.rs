@@ -60,5 +60,10 @@ fn an_operator_needs_a_login_for_the_private_image_of_another_stack() {
     let operator = "DOCKER_CONFIG=. DOCKER_HOST=tcp://$NODE1:443 DOCKER_TLS_VERIFY=1 NO_PROXY=*";
     let own = format!("{operator} {create} -l com.docker.stack.namespace=shop --name shop_a {IMAGE}");
     shell.sh(&own).fails("another stack pulls it with a login");
+    // A login that is stored after a service was written serves its pulls too.
+    let vault = "localhost:5000/vault:1";
+    shell.sh(&format!("{CREATE} --replicas 0 -l com.docker.stack.namespace=bank {vault}")).ok();
+    shell.sh("echo honey | skep registry login localhost:5000 --stack bank -u bee --password-stdin").ok();
+    shell.sh(&own.replace(IMAGE, vault)).fails("another stack pulls it with a login");
     shell.sh(&format!("DOCKER_CONFIG=. {LOGIN}; {own}")).ok();
 }
