@@ -97,13 +97,20 @@ fn test_files(root: &Path) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     Ok(files)
 }
 
+fn function(line: &str) -> Option<&str> {
+    line.strip_prefix("fn ")?.split('(').next()
+}
+
 fn statements(root: &Path) -> anyhow::Result<BTreeMap<String, Statement>> {
     let mut all = BTreeMap::new();
     for (file, path) in &test_files(root)? {
         let text = std::fs::read_to_string(path)?;
         let mut test = String::new();
-        for line in text.lines().map(str::trim) {
-            if let Some(name) = line.strip_prefix("fn ").and_then(|l| l.split('(').next()) {
+        for (number, indented) in text.lines().enumerate() {
+            let line = indented.trim();
+            // A statement that is not inside a function is about the next one.
+            let is_above = indented.starts_with("// conformance:");
+            if let Some(name) = if is_above { text.lines().skip(number).find_map(function) } else { function(line) } {
                 name.clone_into(&mut test);
             }
             let Some(statement) = line.strip_prefix("// conformance:") else { continue };

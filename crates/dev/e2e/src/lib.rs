@@ -10,6 +10,7 @@
 
 pub mod api;
 pub mod build;
+mod clients;
 mod cluster;
 pub mod compare;
 pub mod database;
@@ -29,6 +30,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+
+pub use clients::Clients;
 
 /// Result of a command.
 #[derive(Debug)]
@@ -126,6 +129,11 @@ pub fn skep_binary() -> PathBuf {
     beside
 }
 
+/// The client without the daemon: `SKEP_CLIENT_BIN`, or the one beside [`skep_binary`].
+pub fn client_binary() -> PathBuf {
+    std::env::var_os("SKEP_CLIENT_BIN").map_or_else(|| skep_binary().with_file_name("skep-remote"), Into::into)
+}
+
 /// The daemon that the hosts run, if it is not skep.
 fn other_daemon() -> Option<String> {
     std::env::var("SKEP_E2E_DAEMON").ok().filter(|d| !d.is_empty())
@@ -143,6 +151,7 @@ pub struct Lab {
     skep: PathBuf,
     /// (name, address, socket path)
     hosts: Vec<(String, String, String)>,
+    clients: Clients,
 }
 
 impl Drop for Lab {
@@ -182,6 +191,13 @@ impl Lab {
         lab
     }
 
+    /// Drives the lab with other clients.
+    #[must_use]
+    pub fn with(mut self, clients: Clients) -> Self {
+        self.clients = clients;
+        self
+    }
+
     /// This machine's address in the lab's network.
     pub fn machine_address(&self) -> String {
         format!("{}.254", self.address(1).rsplit_once('.').expect("an IPv4 address").0)
@@ -216,7 +232,7 @@ impl Lab {
     }
 
     fn start(name: String, other: Option<String>, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
-        let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new() };
+        let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new(), clients: Clients::Newest };
         let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];
         if let Some(daemon) = &other {
             words.extend(["--daemon", daemon]);
@@ -287,8 +303,7 @@ impl Lab {
 
     /// Prepares a `docker` command without running it, for commands that need a terminal or go on running.
     pub fn docker_command(&self, node: usize, words: &[&str]) -> Command {
-        let program = std::env::var("SKEP_E2E_DOCKER").unwrap_or_else(|_| "docker".into());
-        let mut command = Command::new(program);
+        let mut command = Command::new(self.clients.docker());
         command.arg("-H").arg(format!("unix://{}", self.socket(node))).args(words);
         command.env_remove("DOCKER_HOST").env_remove("DOCKER_CONTEXT").stdin(Stdio::null());
         command
@@ -535,6 +550,12 @@ impl Registry {
                 .expect("a file");
             format!("auth: {{htpasswd: {{realm: hive, path: {}}}}}\n", users.display())
         })
+    }
+
+    /// Lets the password of a private registry expire. The new one is `pollen`.
+    pub fn change_password(&self) {
+        let line = "bee:$2b$05$abcdefghijklmnopqrstuuNaIAxSIGM8FDeZCXuCfiar88Bo57x1.\n";
+        std::fs::write(self.storage.with_file_name("htpasswd"), line).expect("a file");
     }
 
     fn run(lab: &Lab, more: impl FnOnce(&Path) -> String) -> Self {

@@ -13,7 +13,7 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
     // The deploy watches its service for a minute.
     shell.write("compose.yaml", "name: shop\nservices: { web: { image: skep/whoami } }");
     let mut deploy = shell.script(r#"exec "$SKEP" deploy --monitor 60s >log 2>&1"#).spawn().expect("sh runs");
-    shell.soon("cat log", "1/1");
+    shell.soon("cat log", "in the monitor period");
     lab.on(1, &["sh", "-c", "kill -FPE $(cat /run/skep.pid)"]).ok();
     shell.soon("cat log", "On node1, skep's daemon process died of SIGFPE");
     deploy.kill().and_then(|()| deploy.wait()).expect("the deploy ends");

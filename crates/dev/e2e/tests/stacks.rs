@@ -3,7 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use skep_e2e::{LATER, Lab, SOON, busybox_tar, eventually};
+use skep_e2e::{Clients, LATER, Lab, SOON, busybox_tar, eventually, with_all_clients};
+
+with_all_clients!(
+    deploying_a_stack_again_changes_nothing_and_removing_it_leaves_nothing,
+    a_database_and_its_api_over_three_managers_and_two_workers
+);
 
 /// Replaces the images' programs: it answers with its host's name, and stops on request.
 const SERVER: &str =
@@ -57,9 +62,8 @@ fn tasks(lab: &Lab, stack: &str) -> Vec<String> {
 // conformance: works | docker stack deploy again: nothing changes
 // conformance: works | docker stack ls, ps, services
 // conformance: works | docker stack rm
-#[test]
-fn deploying_a_stack_again_changes_nothing_and_removing_it_leaves_nothing() {
-    let lab = Lab::swarm(1, 2);
+fn deploying_a_stack_again_changes_nothing_and_removing_it_leaves_nothing(clients: Clients) {
+    let lab = Lab::swarm(1, 2).with(clients);
     give(
         &lab,
         8080,
@@ -186,9 +190,8 @@ fn missing_parts_of_a_stack_are_reported() {
 // conformance: works | docker stack deploy with secrets, volumes, limits, two encrypted networks
 // conformance: works | docker node update --availability drain, on every manager: tasks move to workers
 // conformance: works | docker service update --constraint-add on a node's label moves tasks
-#[test]
-fn a_database_and_its_api_over_three_managers_and_two_workers() {
-    let lab = Lab::swarm(3, 2);
+fn a_database_and_its_api_over_three_managers_and_two_workers(clients: Clients) {
+    let lab = Lab::swarm(3, 2).with(clients);
     give(&lab, 80, &["postgres:9.6.6", "dockerinaction/ch13_multi_tier_app:api", "logger:latest"]);
     lab.docker_with_input(1, &["secret", "create", "ch13_multi_tier_app-POSTGRES_PASSWORD", "-"], b"pa55").ok();
     let file = stack_file("multi-tier-app.yml");

@@ -3,13 +3,12 @@
 use std::process::Stdio;
 
 use skep_e2e::shell::Shell;
-use skep_e2e::{Lab, Ran, skep_binary};
+use skep_e2e::{Lab, Ran, client_binary, skep_binary};
 
 pub(super) fn servers(count: u8) -> Option<Shell> {
     let mut shell = Shell::of(Lab::hosts(count))?;
     let home = shell.folder.path().display().to_string();
-    let client =
-        std::env::var_os("SKEP_CLIENT_BIN").map_or_else(|| skep_binary().with_file_name("skep-remote"), Into::into);
+    let client = client_binary();
     let names = String::from_iter(
         (1..=shell.lab.size()).map(|host| format!("Host server{host}\nHostName {}\n", shell.lab.address(host))),
     );

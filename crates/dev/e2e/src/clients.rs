@@ -1,0 +1,41 @@
+//! The docker CLI and Compose that drive a lab. `./test` installs them, and sets the variables.
+
+use std::ffi::OsString;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// The newest that can be installed. All tests use them.
+    Newest,
+    /// CLI 20.10 and Compose 1.29. The tutorials run with them, too.
+    Debian12,
+}
+
+impl Clients {
+    pub fn docker(self) -> OsString {
+        match self {
+            Self::Newest => std::env::var_os("SKEP_E2E_DOCKER").unwrap_or_else(|| "docker".into()),
+            Self::Debian12 => named_by("SKEP_E2E_OLD_DOCKER"),
+        }
+    }
+
+    pub fn compose(self) -> OsString {
+        named_by(if self == Self::Newest { "SKEP_COMPOSE_ORACLE" } else { "SKEP_E2E_OLD_COMPOSE" })
+    }
+}
+
+fn named_by(variable: &str) -> OsString {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} must name the client: run ./test"))
+}
+
+/// Makes two tests of each function that takes [`Clients`]: `newest::NAME` and `debian_12::NAME`.
+#[macro_export]
+macro_rules! with_all_clients {
+    ($($name:ident),+) => {
+        mod newest {
+            $(#[test] fn $name() { super::$name($crate::Clients::Newest) })+
+        }
+        mod debian_12 {
+            $(#[test] fn $name() { super::$name($crate::Clients::Debian12) })+
+        }
+    };
+}
