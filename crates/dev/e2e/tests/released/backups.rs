@@ -1,21 +1,30 @@
-//! A backup target that release 0.2.0 has written.
+//! Backup targets that releases have written.
 
 use skep_e2e::{LATER, Lab, eventually};
 
 use crate::backups::swarm::Swarm;
-use crate::released::hosts::{SECOND, Upgrade, is_converted, new_program, released};
+use crate::released::hosts::{SECOND, THIRD, Upgrade, is_converted, new_program, released};
 
 #[test]
 fn the_repositories_of_a_release_are_recovered_restored_and_continued() {
-    let Some((hosts, lab)) = Upgrade::with_size(SECOND, 1, 0) else { return };
+    recover_restore_and_continue(SECOND);
+}
+
+#[test]
+fn the_repositories_of_the_last_release_are_recovered_restored_and_continued() {
+    recover_restore_and_continue(THIRD);
+}
+
+fn recover_restore_and_continue(release: &str) {
+    let Some((hosts, lab)) = Upgrade::with_size(release, 1, 0) else { return };
     let Some(mut swarm) = Swarm::of(lab) else { return };
-    swarm.export("OLD", &released(SECOND).to_string_lossy());
+    swarm.export("OLD", &released(release).to_string_lossy());
     swarm.create("db", "data", "--label 'skep.backup=0 0 29 2 *' busybox sleep 1d");
     swarm.sh("docker exec $(docker ps -q) sh -c 'echo monday >/data/rows'").ok();
     swarm.sh("$OLD backup-target set $PWD/target --keep last=2 >key; $OLD volume backup data").ok();
     swarm.await_upkeep("data");
 
-    // That release saved no images.
+    // Release 0.2.0 saved no images.
     let spare = Lab::hosts(1);
     spare.give_busybox();
     let recover =

@@ -13,6 +13,8 @@ pub(crate) const NOVEMBER: &str = "a661f51";
 pub(crate) const DECEMBER: &str = "f09d92d";
 /// Release 0.2.0.
 pub(crate) const SECOND: &str = "4dc5f3f";
+/// Release 0.3.0.
+pub(crate) const THIRD: &str = "1392117";
 
 /// Returns the path of a released program.
 pub(crate) fn released(commit: &str) -> PathBuf {
@@ -29,7 +31,7 @@ pub(crate) fn new_program() -> PathBuf {
 /// Whether a manager's state has the format of this build.
 pub(crate) fn is_converted(lab: &Lab, manager: usize) -> bool {
     let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
-    log.expect("a daemon's log").contains("state format 3 is in use")
+    log.expect("a daemon's log").contains("state format 4 is in use")
 }
 
 /// Starts requests to port 8080 of the four hosts. It first waits until all answer reliably: a task is reported as

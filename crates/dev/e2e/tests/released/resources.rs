@@ -4,7 +4,7 @@ use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
 use crate::released::hosts::{
-    DECEMBER, NOVEMBER, SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released,
+    DECEMBER, NOVEMBER, SECOND, THIRD, Upgrade, is_converted, load_on_all_hosts, new_program, released,
 };
 
 /// Makes one of everything, with the program `$MAKER`.
@@ -168,6 +168,23 @@ fn a_backup_with_resources_and_a_stack_is_restored_and_converted() {
     let Some((shell, _hosts)) = restore(SECOND, fill) else { return };
     check_restored(&shell, &fingerprint);
     shell.soon("skep stack ls --format '{{.Name}} {{.Revision}} {{.Tasks}}'", "shop 1 1/1");
+}
+
+#[test]
+fn a_backup_of_the_last_release_keeps_its_variables() {
+    let fill = |shell: &mut Shell| {
+        shell.lab.give_busybox();
+        let service = "{ image: busybox, pull_policy: never, init: true, command: sleep 1d, environment: [KEY] }";
+        shell.write("compose.yaml", &format!("name: shop\nservices: {{ app: {service} }}"));
+        shell.sh("$OLD env set --secret KEY=hidden; $OLD deploy --monitor 0s").ok();
+        // This client asks for a WebSocket, which that daemon lacks.
+        shell.sh("echo correct-horse | $OLD account create ada --role admin --password-stdin").ok();
+        shell.sh("$OLD token create ci --role admin >token").ok();
+        let by_token = "unset DOCKER_HOST; SSL_CERT_FILE=ca.pem SKEP_URL=https://$NODE1 SKEP_TOKEN=$(cat token) $SKEP";
+        shell.soon(&format!("$OLD proxy ca >ca.pem; {by_token} exec -T app env"), "KEY=hidden");
+    };
+    let Some((shell, _hosts)) = restore(THIRD, fill) else { return };
+    shell.soon("skep exec -T app env", "KEY=hidden");
 }
 
 #[test]

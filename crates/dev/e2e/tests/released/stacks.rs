@@ -1,9 +1,9 @@
-//! Stacks of release 0.2.0, which brought a project's writable folders up to date at every start of a task.
+//! Stacks of releases. 0.2.0 brought a project's writable folders up to date at every start of a task.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::released::hosts::{SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
+use crate::released::hosts::{SECOND, THIRD, Upgrade, is_converted, load_on_all_hosts, new_program, released};
 
 const COMPOSE: &str = r#"
 name: shop
@@ -102,9 +102,18 @@ volumes: { data: }
 
 #[test]
 fn deploys_and_moves_of_volumes_work_at_every_step_of_an_upgrade_under_load() {
-    let Some((hosts, lab)) = Upgrade::of(SECOND) else { return };
+    deploy_and_move_at_every_step(SECOND);
+}
+
+#[test]
+fn deploys_and_moves_of_volumes_work_at_every_step_of_an_upgrade_from_the_last_release() {
+    deploy_and_move_at_every_step(THIRD);
+}
+
+fn deploy_and_move_at_every_step(release: &str) {
+    let Some((hosts, lab)) = Upgrade::of(release) else { return };
     let Some(mut shell) = Shell::of(lab) else { return };
-    shell.export("OLD", &released(SECOND).to_string_lossy());
+    shell.export("OLD", &released(release).to_string_lossy());
     shell.write("compose.yaml", WEB);
     let lab = &shell.lab;
     lab.give_busybox();
