@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
+use skep_model::volume::{SpentCopy, Volume};
 use skep_store::{Batch, Change, Event as StoreEvent, View};
 
 use self::certificates::Certificates;
@@ -97,6 +98,21 @@ impl World {
             Chore::Samples => self.take_samples(host),
             Chore::Alerts => self.send_alerts(host),
             Chore::Visits => self.visit_sites(host),
+        }
+    }
+
+    /// Ends the time of the spent copies that the leader would have seen end, if a day had really passed. To the leader
+    /// it is a jump of the clock, which removes nothing.
+    pub(crate) fn end_time_of_spent_copies(&mut self, host: HostId) {
+        let Some(term) = self.leader(host).map(|leader| leader.term) else { return };
+        let (view, clock) = (self.log.view(host), self.hosts[host.0].clock(self.now));
+        for volume in view.all::<Volume>() {
+            let mut status = volume.status.clone();
+            let times = status.spent.iter_mut().filter_map(|copy| copy.kept_until.as_mut());
+            times.filter(|until| **until <= clock).for_each(|until| *until = SpentCopy::AT_ONCE);
+            if status != *volume.status {
+                self.write_resource(host, Some(term), view.put(volume.with_status(status)));
+            }
         }
     }
 

@@ -141,6 +141,7 @@ impl World {
                 self.show(&CopyEvent::NextDay);
                 for host in all {
                     self.set_clock(host, self.hosts[host.0].skew_ms + NEXT_DAY_MS, self.hosts[host.0].drift_ppm);
+                    self.end_time_of_spent_copies(host);
                 }
                 self.days_passed += 1;
             }
