@@ -112,11 +112,17 @@ impl Worker {
     /// Moves the timers with a wall clock that was set, so that no retry waits for months and no grace period is cut.
     fn follow_clock(&mut self, now: Now) {
         let booted_at = now.wall.minus(now.since_boot);
-        let Some(before) = self.booted_at.replace(booted_at) else { return };
-        if before.is_ahead_of(booted_at) || booted_at.is_ahead_of(before) {
+        if let Some(before) = self.boot_by_former_clock(now) {
             let timers = self.machines.values_mut().flat_map(TaskMachine::timers).chain(self.strays.timers());
             timers.for_each(|at| *at = booted_at.plus(at.since(before)));
         }
+        self.booted_at = Some(booted_at);
+    }
+
+    /// Returns `None` unless the wall clock was set since the timers last followed it.
+    fn boot_by_former_clock(&self, now: Now) -> Option<Timestamp> {
+        let booted_at = now.wall.minus(now.since_boot);
+        self.booted_at.filter(|before| before.is_ahead_of(booted_at) || booted_at.is_ahead_of(*before))
     }
 
     fn add(&mut self, task: &Task, out: &mut Effects) {
@@ -226,7 +232,8 @@ impl Worker {
     pub fn rest(&self, now: Now) -> Option<Duration> {
         let retries = self.machines.values().filter_map(TaskMachine::wake_at).chain(self.strays.wake_at());
         let isolation = self.first_retreat().and_then(|after| self.isolation.wake_at(after));
-        retries.map(|at| at.since(now.wall)).chain(isolation.map(|at| at.saturating_sub(now.since_boot))).min()
+        let wall = self.boot_by_former_clock(now).map_or(now.wall, |booted_at| booted_at.plus(now.since_boot));
+        retries.map(|at| at.since(wall)).chain(isolation.map(|at| at.saturating_sub(now.since_boot))).min()
     }
 
     /// Silence of the leader after which the first task stops, if this host is cut off.
