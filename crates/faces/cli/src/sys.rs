@@ -3,7 +3,7 @@
 
 use std::ffi::{c_char, c_int, c_void};
 
-use skep_os::names::{AddrInfo, getaddrinfo};
+use skep_os::{AddrInfo, getaddrinfo};
 
 unsafe extern "C" {
     fn __real_getaddrinfo(

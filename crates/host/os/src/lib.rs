@@ -33,3 +33,5 @@ mod sys;
 pub use blocking::{
     Interrupted, blocking, in_background, locked, on_own_thread, read_locked, try_blocking, write_locked,
 };
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub use sys::addresses::{AddrInfo, GetAddrInfo, getaddrinfo};

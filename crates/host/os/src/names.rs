@@ -7,12 +7,10 @@
 use std::net::IpAddr;
 use std::process::{Command, Stdio};
 
-pub use crate::sys::addresses::{AddrInfo, GetAddrInfo, getaddrinfo};
-
 /// The sources that the static C library has built in, as `nsswitch.conf` names them.
 pub(crate) const BUILT_IN: &std::ffi::CStr = c"files dns";
 
-/// Returns the addresses that the host's resolver has for a name, best first. Empty if the built-in sources must decide.
+/// Returns the addresses that the host's resolver has for a name, best first. Empty if the built-in sources decide.
 pub(crate) fn ask_host(name: &str) -> Vec<String> {
     let is_name = !name.is_empty() && !name.starts_with('-') && !is_address(name);
     if !is_name || !has_other_sources(&std::fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default()) {

@@ -15,6 +15,7 @@ pub mod go_json;
 pub mod time;
 pub mod version;
 
+mod dns;
 pub mod network;
 pub mod node;
 pub mod redact;

@@ -16,7 +16,6 @@ use crate::{GoTime, ObjectVersion, is_default};
 mod create;
 mod endpoint;
 pub use create::CreateSpec;
-pub(crate) use endpoint::name_servers;
 pub use endpoint::{EndpointIpam, EndpointSettings, EndpointsConfig, mac_text, parse_mac};
 
 /// Item of the response to `GET /networks`, and the response of an inspection.

@@ -105,8 +105,8 @@ impl Task {
     }
 }
 
-/// Attachments to overlays, and to node-local networks with the address that the node reported. Clients require a prefix
-/// length, which only the node knows, so that address is a /32.
+/// Attachments to overlays, and to node-local networks with the address that the node reported. Clients require a
+/// prefix length, which only the node knows, so that address is a /32.
 fn attachments<'a>(
     task: &model::Task,
     network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::network::Network>,

@@ -46,6 +46,7 @@ pub mod encryption;
 mod explain;
 pub mod following;
 pub mod large_swarm;
+pub mod logins;
 pub mod loops;
 pub mod membership;
 pub mod pod_network;

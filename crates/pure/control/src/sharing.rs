@@ -1,14 +1,9 @@
-//! Decides which nodes an image or a build step is taken from (ADR 0019), and with which logins it is pulled.
-
-mod logins;
+//! Decides which nodes an image or a build step is taken from (ADR 0019).
 
 use skep_model::node::{BUILDER_LABEL, Node, Role};
 use skep_model::reference::Reference;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
-
-pub(crate) use self::logins::LOGIN_REFUSED;
-pub use self::logins::Logins;
 
 /// Digests prove the content of an image. They prove neither what a name means nor what a step results in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -325,7 +325,8 @@ pub fn unique_local_subnet(id: &NetworkId) -> Ipv6Net {
     Ipv6Net::new_assert(address, 64)
 }
 
-/// Returns the IPv6 subnet of a network: the one that its user chose, or its [`unique_local_subnet`] in the chosen size.
+/// Returns the IPv6 subnet of a network: the one that its user chose, or its [`unique_local_subnet`] in the chosen
+/// size.
 ///
 /// # Errors
 ///

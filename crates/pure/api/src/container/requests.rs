@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use skep_model::container::{ContainerConfig, ContainerRestartPolicy, HostConfig, MountPoint, PortBinding};
 
-use crate::network::{EndpointsConfig, name_servers};
+use crate::dns::name_servers;
+use crate::network::EndpointsConfig;
 use crate::{ApiVersion, ConvertError, go_json};
 
 /// Members of Docker's `HostConfig` that ours lacks, because the engine does not support them.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use skep_model::dns::{invalid_name_server, is_name_server};
 
 use crate::ConvertError;
 
@@ -94,15 +93,6 @@ impl EndpointSettings {
         };
         request.interface_name().and(request.sysctls("")).map_err(ConvertError::Invalid)?;
         Ok(request)
-    }
-}
-
-/// Returns the name servers of a request without empty ones. Refuses one that is no address.
-pub(crate) fn name_servers(mut servers: Vec<String>) -> Result<Vec<String>, ConvertError> {
-    servers.retain(|server| !server.is_empty());
-    match servers.iter().find(|server| !is_name_server(server)) {
-        Some(server) => ConvertError::invalid(invalid_name_server(&format!("{server:?}"))),
-        None => Ok(servers),
     }
 }
 

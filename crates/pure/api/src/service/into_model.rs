@@ -13,7 +13,7 @@ use super::privileges;
 use super::words::{self, Isolation};
 use super::{EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceMode, ServiceSpec, TaskSpec};
 use crate::ConvertError;
-use crate::network::name_servers;
+use crate::dns::name_servers;
 use crate::time::duration;
 
 type Result<T> = std::result::Result<T, ConvertError>;

@@ -7,7 +7,7 @@ use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, OOM_KILLED, START_FAIL
 
 use super::ServiceContext;
 use super::place::FREE_SPACE;
-use crate::sharing::{LOGIN_REFUSED, Logins};
+use crate::logins::{LOGIN_REFUSED, Logins};
 
 /// Stands in for the error of a task whose program has ended well.
 pub(super) const EXIT_0: &str = "exit code 0";

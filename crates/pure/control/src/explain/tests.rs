@@ -148,7 +148,7 @@ fn a_refused_login_is_named_with_the_command_that_replaces_it() {
     let web = world.create("web", |spec| spec.task.container.image = image.into());
     world.lead();
     let task = world.tasks(&web).remove(0);
-    let error = crate::sharing::Logins::default().refusal(&image.parse().unwrap(), "expired");
+    let error = crate::logins::Logins::default().refusal(&image.parse().unwrap(), "expired");
     let status = skep_model::task::TaskStatus {
         state: skep_model::task::TaskState::Rejected,
         message: "preparing".into(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_control::automation::images::{Found, content, is_news};
-use skep_control::sharing::Logins;
+use skep_control::logins::Logins;
 use skep_image::ImageError;
 use skep_model::automation::images::ImageUpdates;
 use skep_model::error::sentence;

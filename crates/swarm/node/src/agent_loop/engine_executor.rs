@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use skep_agent::slot::Found;
 use skep_agent::spec::{self, ContainerPlan, FileMount, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
@@ -28,6 +29,7 @@ use skep_model::images::is_bare_id;
 use skep_model::kernel;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
+use skep_model::secret::SecretBytes;
 
 use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
@@ -48,7 +50,12 @@ use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
 use crate::proxy::{HostProxy, containers};
-use crate::sharing::Sharing;
+
+/// Pulls with the logins that the swarm has at that moment.
+pub(crate) trait ServiceImages: Send + Sync {
+    /// Gets the image of a service. `own` is the login in its task or order, which is tried after the swarm's.
+    fn pull<'a>(&'a self, image: &'a str, own: Option<&'a SecretBytes>) -> BoxFuture<'a, Result<(), ImageError>>;
+}
 
 /// What an image is pulled for. A service also has the swarm's logins, a Kubernetes pod only its `imagePullSecrets`.
 #[derive(Clone, Copy)]
@@ -59,14 +66,14 @@ enum User {
 
 pub(crate) struct EngineExecutor {
     pub(crate) engine: Engine,
-    sharing: Arc<Sharing>,
+    service_images: Arc<dyn ServiceImages>,
     net: Net,
     disk: Arc<DiskReport>,
     pub(crate) proxy: Arc<HostProxy>,
     containers_for_leader: containers::Watch,
     containers_for_proxy: containers::Watch,
     plan_journal: PathBuf,
-    exec_root: std::path::PathBuf,
+    exec_root: PathBuf,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
     generic_resources: Vec<GenericResource>,
@@ -81,7 +88,7 @@ impl EngineExecutor {
     pub(crate) fn new(
         config: &NodeConfig,
         engine: Engine,
-        sharing: Arc<Sharing>,
+        service_images: Arc<dyn ServiceImages>,
         net: Net,
         disk: Arc<DiskReport>,
         connections: mpsc::Sender<DuplexStream>,
@@ -91,7 +98,7 @@ impl EngineExecutor {
             containers_for_leader: containers::Watch::new(&engine),
             containers_for_proxy: containers::Watch::new(&engine),
             engine,
-            sharing,
+            service_images,
             net,
             disk,
             exec_root: config.exec_root.clone(),
@@ -145,7 +152,7 @@ impl EngineExecutor {
             return images.fetch_by_id(&id).await;
         }
         match user {
-            User::Service => self.sharing.pull_for_service(&request.image, request.auth.as_ref()).await,
+            User::Service => self.service_images.pull(&request.image, request.auth.as_ref()).await,
             User::KubernetesPod => images.pull_for_task(&request.image, auth_of(request)?.as_slice()).await,
         }
     }

@@ -28,7 +28,7 @@ mod task_logs;
 mod volume_gate;
 mod worker;
 
-pub(crate) use engine_executor::EngineExecutor;
+pub(crate) use engine_executor::{EngineExecutor, ServiceImages};
 pub(crate) use executor::Executor;
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
 pub(crate) use load::measure as measure_load;

@@ -9,8 +9,8 @@ use skep_model::reference::Reference;
 use skep_store::View;
 
 use super::Sharing;
-use super::meaning::registry_auth;
 use super::names::{Registry, offers, require_all};
+use super::private::registry_auth;
 use crate::member::Member;
 
 impl Sharing {

@@ -9,12 +9,12 @@ use skep_control::sharing::{Trust, pin_of_own_task, trust};
 use skep_image::{Digest, ImageError, ImageId, RegistryAuth};
 use skep_model::NodeId;
 use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
 use skep_os::locked;
 use tokio::time::{Instant, timeout};
 
 use super::Sharing;
 use super::names::{Registry, choose, is_per_node, offers, require_all};
+use super::private::registry_auth;
 use crate::member::Member;
 
 /// Time limit for a registry to name a tag's digest.
@@ -26,12 +26,6 @@ pub(super) const LOOKUP_DEADLINE: Duration = Duration::from_secs(40);
 /// Longest time between a client's look at an image and the write that uses it.
 const PIN_REMEMBERED_FOR: Duration = Duration::from_mins(10);
 const MAX_RECENT_PINS: usize = 1000;
-
-/// Reads a service's registry credentials. Unreadable ones are ignored, as in moby.
-pub fn registry_auth(credentials: Option<&SecretBytes>) -> Option<RegistryAuth> {
-    let header = String::from_utf8_lossy(&credentials?.0);
-    RegistryAuth::from_header(&header).ok().flatten().filter(|auth| !auth.is_empty())
-}
 
 /// The origins of the pins that clients have asked about. The docker CLI sends `app:latest@sha256:…` whether it or its
 /// user added the digest; only its request for `/distribution` just before shows which.

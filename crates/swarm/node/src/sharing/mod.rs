@@ -21,8 +21,8 @@ use skep_image::{Digest, ImageStore};
 use skep_model::Timestamp;
 use tokio::sync::watch;
 
-pub use self::meaning::registry_auth;
 pub(crate) use self::names::{only_on_nodes, used_by_services};
+pub use self::private::registry_auth;
 pub(crate) use self::serve::router;
 use self::shun::Shunned;
 use crate::member::Member;

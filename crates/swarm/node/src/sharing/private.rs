@@ -1,22 +1,29 @@
 //! Images behind a login: the logins of the moment, and other nodes' copies for a node whose logins are refused.
 
-use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use serde_bytes::ByteBuf;
 use skep_cluster::message::Question;
-use skep_control::sharing::Logins;
+use skep_control::logins::Logins;
 use skep_image::{ImageError, ImageId, ImageStore, RegistryAuth};
 use skep_model::NodeId;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 
 use super::Sharing;
-use super::meaning::registry_auth;
 use super::peer::{ANSWER_DEADLINE, Peer};
+use crate::agent_loop::ServiceImages;
 use crate::member::Member;
 
 /// The answer to [`Question::Logins`]: the fields of [`Logins`].
 pub(super) type LoginsAnswer = Option<(Vec<SecretBytes>, String)>;
+
+/// Reads a service's registry credentials. Unreadable ones are ignored, as in moby.
+pub fn registry_auth(credentials: Option<&SecretBytes>) -> Option<RegistryAuth> {
+    let header = String::from_utf8_lossy(&credentials?.0);
+    RegistryAuth::from_header(&header).ok().flatten().filter(|auth| !auth.is_empty())
+}
 
 pub(super) fn readable(logins: &Logins) -> Vec<RegistryAuth> {
     logins.auths.iter().filter_map(|auth| registry_auth(Some(auth))).collect()
@@ -57,9 +64,14 @@ pub(super) async fn find_copy(
     first_of(member, is_wanted, &question, accept).await
 }
 
+impl ServiceImages for Sharing {
+    fn pull<'a>(&'a self, image: &'a str, own: Option<&'a SecretBytes>) -> BoxFuture<'a, Result<(), ImageError>> {
+        self.pull_for_service(image, own).boxed()
+    }
+}
+
 impl Sharing {
-    /// Gets the image of a service. `own` is the login in its task or order, which is tried after the swarm's.
-    pub(crate) async fn pull_for_service(&self, image: &str, own: Option<&SecretBytes>) -> Result<(), ImageError> {
+    async fn pull_for_service(&self, image: &str, own: Option<&SecretBytes>) -> Result<(), ImageError> {
         let name = image.parse::<Reference>()?;
         let mut logins = self.logins(&name).await;
         own.into_iter().for_each(|auth| logins.add(auth));

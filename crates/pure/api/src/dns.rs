@@ -1,0 +1,14 @@
+//! The name servers of containers and services.
+
+use skep_model::dns::{invalid_name_server, is_name_server};
+
+use crate::ConvertError;
+
+/// Returns the name servers of a request without empty ones. Refuses one that is no address.
+pub(crate) fn name_servers(mut servers: Vec<String>) -> Result<Vec<String>, ConvertError> {
+    servers.retain(|server| !server.is_empty());
+    match servers.iter().find(|server| !is_name_server(server)) {
+        Some(server) => ConvertError::invalid(invalid_name_server(&format!("{server:?}"))),
+        None => Ok(servers),
+    }
+}
