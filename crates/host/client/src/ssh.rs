@@ -36,7 +36,9 @@ fn arguments(address: &str) -> Vec<String> {
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let socket = if path.is_empty() { String::new() } else { format!(" -H 'unix:///{}'", path.replace('\'', r"'\''")) };
     let mut arguments = ssh_destination(host);
-    arguments.push(format!("skep dial-stdio{socket} || docker{socket} system dial-stdio"));
+    // The choice comes first: a second relay that began in the middle of a stream would wait for ever.
+    let skep = format!("skep dial-stdio --help >/dev/null && exec skep dial-stdio{socket}");
+    arguments.push(format!("{skep}; exec docker{socket} system dial-stdio"));
     arguments
 }
 
@@ -59,6 +61,25 @@ pub fn ssh_destination(address: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn docker_relays_only_on_a_host_whose_skep_cannot() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let relay = |skep: &str| {
+            let folder = tempfile::tempdir().unwrap();
+            for (name, script) in [("skep", skep), ("docker", "echo docker")] {
+                std::fs::write(folder.path().join(name), format!("#!/bin/sh\n{script}\n")).unwrap();
+                std::fs::set_permissions(folder.path().join(name), PermissionsExt::from_mode(0o755)).unwrap();
+            }
+            let mut shell = std::process::Command::new("/bin/sh");
+            shell.arg("-c").args(arguments("server").pop()).env("PATH", folder.path());
+            String::from_utf8(shell.output().unwrap().stdout).unwrap()
+        };
+        assert_eq!(relay("exit 2"), "docker\n");
+        assert_eq!(relay(r#"[ "$2" = --help ] || { echo skep; kill -KILL $$; }"#), "skep\n");
+    }
 
     #[test]
     fn user_port_and_ipv6_address_are_passed_apart() {
