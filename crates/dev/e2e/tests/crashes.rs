@@ -11,7 +11,9 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
     shell.says(&doctor(1), " ok ");
 
     // The deploy watches its service for a minute.
-    shell.write("compose.yaml", "name: shop\nservices: { web: { image: skep/whoami } }");
+    lab.give_busybox();
+    let web = "image: busybox, command: sleep 999, deploy: { placement: { constraints: [node.role==manager] } }";
+    shell.write("compose.yaml", &format!("name: shop\nservices: {{ web: {{ {web} }} }}"));
     let mut deploy = shell.script(r#"exec "$SKEP" deploy --monitor 60s >log 2>&1"#).spawn().expect("sh runs");
     shell.soon("cat log", "in the monitor period");
     lab.on(1, &["sh", "-c", "kill -FPE $(cat /run/skep.pid)"]).ok();
@@ -20,6 +22,13 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
     shell.says(&format!("{} | grep FAILS", doctor(1)), "skep's daemon process died of SIGFPE");
     shell.soon("skep timeline node1", "skep's daemon process died of SIGFPE");
 
+    // A command in a container ends with the supervisor.
+    let mut exec = shell.script("skep exec -T web sh -c 'echo begun; sleep 999' >log 2>&1").spawn().expect("sh runs");
+    shell.soon("cat log", "begun");
+    lab.on(1, &["sh", "-c", "kill -BUS $(ls /run/skep/processes | grep ^supervisor | cut -d. -f2)"]).ok();
+    assert_eq!(exec.wait().expect("the command ends").code(), Some(255));
+    shell.says("cat log", "On node1, skep's supervisor process died of SIGBUS");
+
     // SIGKILL cannot be caught, and a worker has no timeline of its own.
     lab.kill_daemon(2);
     shell.soon("skep timeline node2", "skep's daemon process was killed");
@@ -27,5 +36,5 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
 
     lab.lab(&["restart", "node1"]).ok();
     let listed = shell.sh("curl -sS --unix-socket ${HOST1#unix://} http://d/skep/crashes").ok();
-    assert_eq!(listed.matches("Signal").count(), 1, "an orderly restart is no crash: {listed}");
+    assert_eq!(listed.matches("Signal").count(), 2, "an orderly restart is no crash: {listed}");
 }

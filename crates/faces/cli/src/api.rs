@@ -1,6 +1,7 @@
 //! Requests to the daemon: with JSON, as a stream of lines, and as a connection of their own.
 
 use std::io;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -138,6 +139,15 @@ impl Api {
         if is_lost && self.losses.is_crash_loop() { Err(CrashLoop.into()) } else { result }
     }
 
+    /// Passes on the exit code of a command in a container. The engine gives 255 for one that its supervisor has lost.
+    pub(crate) async fn exit_code(&self, code: u64) -> ExitCode {
+        if i64::try_from(code) == Ok(skep_model::task_end::LOST_WITH_HOST) {
+            self.losses.note(Instant::now().checked_sub(lost_daemon::ANSWER_LIMIT).unwrap_or_else(Instant::now));
+            Box::pin(self.report_crashes()).await;
+        }
+        ExitCode::from(code as u8)
+    }
+
     async fn report_crashes(&self) {
         // A sign-in that has failed is not repeated for this.
         let is_signed_in = !self.client.host.starts_with("ssh://")
@@ -153,7 +163,7 @@ impl Api {
             Err(_) => Vec::new(),
         };
         for sentence in self.losses.explain(crashes) {
-            eprintln!("The connection to the daemon broke. {}", skep_model::text::plain(&sentence));
+            eprintln!("{}", skep_model::text::plain(&sentence));
         }
     }
 

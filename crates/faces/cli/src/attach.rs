@@ -13,6 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 
 use crate::api::{Api, decode, escaped};
 use crate::log_stream::STDOUT;
+use crate::lost_daemon::Lost;
 use crate::system;
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -39,9 +40,9 @@ pub(crate) async fn exec(api: &Api, container: &str, mut config: ExecCreate) -> 
     let connection = api.upgrade(&format!("{exec}/start"), &start).await?;
     join(api, &exec, connection, Streams { has_input: config.attach_stdin, is_tty: config.tty, marks_ends: false })
         .await?;
-    const LOST: &str = "the connection was lost, and the command may still run";
-    let code = api.get::<Value>(&format!("{exec}/json")).await.context(LOST)?["ExitCode"].as_u64();
-    Ok(ExitCode::from(code.context(LOST)? as u8))
+    let ended = api.get::<Value>(&format!("{exec}/json")).await.context(Lost);
+    let code = ended.and_then(|ended| ended["ExitCode"].as_u64().context(Lost));
+    Ok(api.exit_code(code.context("the command may still run")?).await)
 }
 
 /// Restores the terminal, also when the wait is given up.

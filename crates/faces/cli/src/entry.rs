@@ -8,6 +8,7 @@ use anyhow::Context;
 use clap_complete::Shell;
 
 use crate::docker_hint;
+use crate::lost_daemon::{ASK_THE_DOCTOR, Lost, local_crash};
 
 /// The completion scripts call this program with this variable, so that it can ask the daemon for names.
 const COMPLETE: &str = "SKEP_COMPLETE";
@@ -101,6 +102,15 @@ fn advice(error: &anyhow::Error) -> Option<String> {
     let is_denied = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<std::io::Error>().is_some_and(|cause| cause.kind() == std::io::ErrorKind::PermissionDenied)
     };
+    if error.is::<Lost>() {
+        return Some(ASK_THE_DOCTOR.to_owned());
+    }
+    if let Some(skep_client::Error::Connect { host, .. }) = error.downcast_ref()
+        && host == crate::context::DEFAULT_HOST
+        && let Some(crash) = local_crash()
+    {
+        return Some(crash);
+    }
     match error.downcast_ref()? {
         skep_client::Error::Connect { host, .. } if host.starts_with("unix:") && error.chain().any(is_denied) => Some(
             "The socket is for root and the group docker: use sudo, or join that group and sign in again.".to_owned(),

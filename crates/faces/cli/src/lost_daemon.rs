@@ -18,6 +18,28 @@ pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 #[error("skep has crashed twice on the host during this command, so the request is not sent again")]
 pub(crate) struct CrashLoop;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the connection to the daemon was lost")]
+pub(crate) struct Lost;
+
+/// For a daemon that has not come back, and so cannot say why it went.
+pub(crate) const ASK_THE_DOCTOR: &str = "`skep doctor` on the daemon's host says whether it has crashed.";
+
+/// Returns the report of a crash of this host's daemon within the last hour, if the user may read its record.
+#[cfg(target_os = "linux")]
+pub(crate) fn local_crash() -> Option<String> {
+    let crashes = skep_os::crashes::list(std::path::Path::new(skep_os::crashes::DEFAULT_EXEC_ROOT));
+    let crash = crashes.into_iter().rfind(|crash| crash.process == "daemon")?;
+    let age = skep_os::clock::now().since(crash.at);
+    (age < Duration::from_hours(1))
+        .then(|| format!("{crash} {} ago. {}.", skep_model::time::in_words(age), crash.advice()))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn local_crash() -> Option<String> {
+    None
+}
+
 /// The broken connections of one command.
 #[derive(Default)]
 pub(crate) struct Losses(Mutex<State>);

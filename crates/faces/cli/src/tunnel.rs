@@ -70,10 +70,17 @@ impl Shell {
 
 #[cfg(unix)]
 pub(crate) async fn dial_stdio(daemon: &Daemon) -> anyhow::Result<()> {
+    use crate::lost_daemon::{ASK_THE_DOCTOR, local_crash};
+
     let host = daemon.as_docker_chooses()?.host;
     let socket = tokio::net::UnixStream::connect(host.trim_start_matches("unix://")).await;
+    // The user reads this on another machine.
+    let socket = socket.map_err(|error| {
+        let advice = local_crash().unwrap_or_else(|| ASK_THE_DOCTOR.to_owned());
+        anyhow::anyhow!("the server cannot connect to its daemon at {host}: {error}\n{advice}")
+    })?;
     // The client may go away at any time.
-    let _ = attach::join_bytes(socket.with_context(|| format!("cannot connect to the daemon at {host}"))?).await;
+    let _ = attach::join_bytes(socket).await;
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use crate::sys;
 
 pub use crate::sys::signals::{catch_fatal_signals, unwatch};
 
+pub const DEFAULT_EXEC_ROOT: &str = "/run/skep";
 const FOLDER: &str = "processes";
 /// Stands for the signal of a process that was killed.
 const UNKNOWN_SIGNAL: i32 = 0;

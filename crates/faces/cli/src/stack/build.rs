@@ -255,7 +255,7 @@ async fn run(
         None => contents::send(api, head(""), move |output| context::pack(&upload.parts, output)).await?,
     });
     let mut output = Output::default();
-    while let Some(line) = lines.next_line().await.context("the connection to the daemon was lost")? {
+    while let Some(line) = lines.next_line().await.context(crate::lost_daemon::Lost)? {
         for text in output.learn(&serde_json::from_str(&line)?) {
             let _ = news.send((index, News::Line(text))).await;
         }

@@ -99,7 +99,7 @@ pub(super) async fn run(api: &Api, stack: &str, flags: LogFlags) -> anyhow::Resu
     let mut printer = Printer { timestamps: flags.timestamps, has_names: !flags.no_log_prefix, has_colour, width: 0 };
     let mut held: Vec<LogLine> = Vec::new();
     while let Some(line) = merged.next().await {
-        let line: LogLine = serde_json::from_str(&line.context("the connection to the daemon was lost")?)?;
+        let line: LogLine = serde_json::from_str(&line.context(crate::lost_daemon::Lost)?)?;
         if !flags.follow {
             printer.width = printer.width.max(line.source.len());
             held.push(line);

@@ -108,7 +108,7 @@ impl Default for DaemonConfig {
             dns: Vec::new(),
             dns_opts: Vec::new(),
             dns_search: Vec::new(),
-            exec_root: "/run/skep".into(),
+            exec_root: skep_os::crashes::DEFAULT_EXEC_ROOT.into(),
             fixed_cidr: String::new(),
             group: None,
             host_gateway_ips: Vec::new(),

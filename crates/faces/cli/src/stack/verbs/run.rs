@@ -192,7 +192,7 @@ impl Run<'_> {
                 self.api.get(&format!("{container}/json")).await.context("the command's end is not known")?;
             let state = &found["State"];
             if let Some(code) = state["ExitCode"].as_u64().filter(|_| state["Status"] == "exited") {
-                return Ok(ExitCode::from(code as u8));
+                return Ok(self.api.exit_code(code).await);
             }
             ensure!(began.elapsed() < EXIT_TIME, "the connection to the command was lost, so it is stopped");
             pause(began).await;
