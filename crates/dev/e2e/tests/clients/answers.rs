@@ -156,6 +156,9 @@ fn parameters_of_requests_on_images_are_carried_out_or_refused() {
     };
     assert_eq!(usage("/v1.51/images/json?all=0"), [Some(0), Some(-1)]);
     assert_eq!(usage("/v1.50/images/json?shared-size=1"), [Some(-1), Some(0)]);
+    lab.docker(1, "create shop:2 true").ok();
+    lab.docker(1, "rmi shop:2").ok();
+    assert!(lab.docker(1, "ps -a --no-trunc --format {{.Image}}").ok().starts_with("sha256:"));
     if lab.is_dockerd() {
         return;
     }

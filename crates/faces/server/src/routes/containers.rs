@@ -228,11 +228,11 @@ async fn list(
     Ok(Json(rows))
 }
 
-/// The image's name as the user wrote it, or its id if the name now means another image.
+/// The image's name as the user wrote it, or its id if the name is gone or means another image.
 fn shown_image(state: &ServerState, record: &ContainerRecord) -> String {
     match state.images().resolve(&record.config.image) {
-        Ok(id) if id.as_str() != record.image_id => record.image_id.clone(),
-        Ok(_) | Err(_) => record.config.image.clone(),
+        Ok(id) if id.as_str() == record.image_id => record.config.image.clone(),
+        Ok(_) | Err(_) => record.image_id.clone(),
     }
 }
 
