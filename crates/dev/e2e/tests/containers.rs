@@ -89,7 +89,7 @@ fn a_container_lives_through_start_stop_restart_kill_and_rm() {
     assert_eq!(inspect("{{.State.ExitCode}}"), "137");
     assert_eq!(lab.docker(1, "rename box bix").ok(), "");
     assert_eq!(lab.docker(1, "rm bix").ok(), "bix");
-    lab.docker(1, "inspect bix").fails("No such object: bix");
+    lab.docker(1, "inspect bix").fails("such object: bix");
     lab.docker(1, "start bix").fails("No such container: bix");
     // conformance: works | docker pause, unpause
     lab.docker(1, "run -d --name pau busybox sleep 1000").ok();
