@@ -13,8 +13,8 @@ const PACKAGES: [&str; 7] = ["sudo", "apparmor", "ufw", "firewalld", "systemd-re
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Debian releases to test
-    #[arg(default_values = ["bookworm", "trixie"])]
+    /// Debian releases to test; trixie-cloud resembles the image of a rented server
+    #[arg(default_values = ["trixie-cloud", "bookworm"])]
     suites: Vec<String>,
     /// Program to put on the hosts [default: the release build]
     #[arg(long, value_name = "FILE")]
@@ -23,7 +23,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DEB", conflicts_with = "binary")]
     package: Option<PathBuf>,
     /// With --package: install it on three hosts, and test that their swarm loses no containers or writes when they
-    /// restart. The swarm mixes bookworm and trixie, so no release can be named
+    /// restart. The swarm mixes both default releases, so no release can be named
     #[arg(long, requires = "package", conflicts_with = "suites")]
     swarm: bool,
     /// Test only `skep swarm upgrade`; with --package, only its upgrade from the released programs
@@ -53,7 +53,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for suite in &options.suites {
         if !folder.join(suite).join("disk.img").exists() {
             println!("{suite}: making its disk, which takes some minutes");
-            call(&scripts, "make", &folder, &[&[suite.as_str()], &PACKAGES[..]].concat())?;
+            // cloud-init conflicts with firewalld.
+            let packages = PACKAGES.into_iter().filter(|name| *name != "firewalld" || !suite.ends_with("-cloud"));
+            call(&scripts, "make", &folder, &Vec::from_iter([suite.as_str()].into_iter().chain(packages)))?;
         }
     }
     let wrong =
