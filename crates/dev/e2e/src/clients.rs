@@ -4,22 +4,25 @@ use std::ffi::OsString;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
-    /// The newest that can be installed. All tests use them.
+    /// The CLI on the PATH, which a lab has unless its test chooses. Released daemons refuse updates from CLI 29.
+    OnPath,
+    /// The newest that can be installed.
     Newest,
-    /// CLI 20.10 and Compose 1.29. The tutorials run with them, too.
+    /// CLI 20.10 and Compose 1.29.
     Debian12,
 }
 
 impl Clients {
     pub fn docker(self) -> OsString {
         match self {
-            Self::Newest => std::env::var_os("SKEP_E2E_DOCKER").unwrap_or_else(|| "docker".into()),
+            Self::OnPath => std::env::var_os("SKEP_E2E_DOCKER").unwrap_or_else(|| "docker".into()),
+            Self::Newest => named_by("SKEP_E2E_NEWEST_DOCKER"),
             Self::Debian12 => named_by("SKEP_E2E_OLD_DOCKER"),
         }
     }
 
     pub fn compose(self) -> OsString {
-        named_by(if self == Self::Newest { "SKEP_COMPOSE_ORACLE" } else { "SKEP_E2E_OLD_COMPOSE" })
+        named_by(if self == Self::Debian12 { "SKEP_E2E_OLD_COMPOSE" } else { "SKEP_COMPOSE_ORACLE" })
     }
 }
 

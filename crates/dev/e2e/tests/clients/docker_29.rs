@@ -1,11 +1,11 @@
 //! Behaviour that came with Docker 29.
 
 use serde_json::json;
-use skep_e2e::Lab;
+use skep_e2e::{Clients, Lab};
 
 #[test]
 fn requests_that_came_with_docker_29_are_served() {
-    let lab = Lab::swarm(1, 0);
+    let lab = Lab::swarm(1, 0).with(Clients::Newest);
     if lab.is_dockerd() {
         return;
     }
