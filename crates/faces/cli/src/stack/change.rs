@@ -259,6 +259,8 @@ mod tests {
 
     /// The daemon closes the connection without an answer.
     const LOST: (u16, &str) = (0, "");
+    /// The answer to the question that follows a lost connection.
+    const NO_CRASHES: (u16, &str) = (200, "[]");
     const CHANGED_SINCE: (u16, &str) = (409, r#"{"message":"the stack has changed"}"#);
 
     /// Submits a change to a daemon that gives these answers in turn. Returns the result, and the paths that it asked.
@@ -289,14 +291,15 @@ mod tests {
     #[tokio::test]
     async fn a_deploy_whose_answer_was_lost_is_found_again_and_never_called_refused() {
         let unchanged = (200, r#"{"Revision":0,"Basis":"new"}"#);
-        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, unchanged, (200, r#"{"Revision":7}"#)]).await;
+        let (result, asked) =
+            submit(vec![LOST, NO_CRASHES, CHANGED_SINCE, unchanged, (200, r#"{"Revision":7}"#)]).await;
         assert!(matches!(result, Ok(DeployReply { revision: 7, .. })));
-        assert_eq!(asked, ["deploy?basis=old", "deploy?basis=old", "plan", "deploy?basis=new"]);
+        assert_eq!(asked, ["deploy?basis=old", "/skep/crashes", "deploy?basis=old", "plan", "deploy?basis=new"]);
 
         // It may have failed and been rolled back meanwhile, so it must not be deployed again.
         let changed = (200, r#"{"Revision":8}"#);
-        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, changed, changed]).await;
-        assert!(matches!(result, Err(Miss::Unknown(_))) && asked.len() == 3);
+        let (result, asked) = submit(vec![LOST, NO_CRASHES, CHANGED_SINCE, changed, changed]).await;
+        assert!(matches!(result, Err(Miss::Unknown(_))) && asked.len() == 4);
 
         assert!(matches!(submit(vec![CHANGED_SINCE]).await.0, Err(Miss::Refused(_))));
     }
