@@ -16,7 +16,7 @@ impl Clients {
     pub fn docker(self) -> OsString {
         match self {
             Self::OnPath => std::env::var_os("SKEP_E2E_DOCKER").unwrap_or_else(|| "docker".into()),
-            Self::Newest => named_by("SKEP_E2E_NEWEST_DOCKER"),
+            Self::Newest => std::env::var_os("SKEP_E2E_NEWEST_DOCKER").unwrap_or_else(|| Self::OnPath.docker()),
             Self::Debian12 => named_by("SKEP_E2E_OLD_DOCKER"),
         }
     }

@@ -4,7 +4,7 @@
 //! CONTRIBUTING.md has the commands.
 
 use skep_e2e::build::Context;
-use skep_e2e::{Lab, busybox_tar};
+use skep_e2e::{Clients, Lab, busybox_tar};
 
 use super::image_commands::{ROOT_TAR, Sequence};
 
@@ -30,7 +30,9 @@ fn recorded(seed: u64) -> Vec<String> {
 fn generated_commands_on_images_end_as_on_dockerd() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let host = ["--workers", "0", "--no-swarm"];
-    let (lab, peer) = (Lab::up(&host), std::env::var("SKEP_IMAGES_PEER").ok().map(|daemon| Lab::peer(&daemon, &host)));
+    // The recording is of CLI 29, which lists no untagged images unless asked.
+    let lab = Lab::up(&host).with(Clients::Newest);
+    let peer = std::env::var("SKEP_IMAGES_PEER").ok().map(|daemon| Lab::peer(&daemon, &host).with(Clients::Newest));
     let (ours, theirs) = (client(&lab), peer.as_ref().map(client));
     let (mut recording, mut differing) = (String::new(), Vec::new());
     let first = number("SKEP_IMAGES_SEED", 1);
