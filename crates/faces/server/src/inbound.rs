@@ -68,7 +68,7 @@ enum Place {
 struct Scanner {
     place: Place,
     line: Vec<u8>,
-    /// What follows the present head, by its headers so far. `None` is the next request.
+    /// The part that follows the present head, by its headers so far. `None` is the next request.
     after_head: Option<Place>,
 }
 

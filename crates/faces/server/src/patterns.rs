@@ -7,7 +7,7 @@ use skep_api::Filters;
 pub(crate) struct Patterns(Option<Vec<Regex>>);
 
 impl Patterns {
-    /// As in Docker, a value that is no valid expression matches only itself.
+    /// A value that is no valid expression matches only itself, as in Docker.
     pub(crate) fn of(filters: &Filters, key: &str) -> Self {
         let compile = |text: &str| Regex::new(text).or_else(|_| Regex::new(&format!("^{}$", regex::escape(text)))).ok();
         Self(filters.contains(key).then(|| filters.get(key).filter_map(compile).collect()))

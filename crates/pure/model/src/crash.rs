@@ -30,7 +30,7 @@ pub const FATAL_SIGNALS: [(i32, &str); 10] = [
 pub struct Crash {
     /// `daemon`, `supervisor`, or the name of a companion.
     pub process: String,
-    /// One of [`FATAL_SIGNALS`]. `None` if the process was killed, and could not record the signal.
+    /// The signal, one of [`FATAL_SIGNALS`]. `None` if the process was killed, and could not record it.
     pub signal: Option<i32>,
     /// For a killed process, the time at which its end was noticed.
     pub at: Timestamp,

@@ -20,7 +20,7 @@ struct Image {
     tags: Vec<String>,
 }
 
-/// One sequence on one daemon. Its choices depend on the seed and on the daemon's state.
+/// A sequence of commands on one daemon. Its choices depend on the seed and on the daemon's state.
 pub(super) struct Sequence<'a> {
     client: &'a Context<'a>,
     seed: u64,

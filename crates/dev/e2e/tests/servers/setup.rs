@@ -17,7 +17,7 @@ fn a_wrong_key_a_full_disk_an_old_kernel_and_a_closed_port_are_named_before_anyt
     on(&shell, 1, "mv /etc/ssh/keys /etc/ssh/other");
     on(&shell, 2, "mount -t tmpfs -o size=9m small /var/lib");
     has(&refusal(), &["server1: it does not accept your SSH key", "server2: its disk is full"]);
-    // As cloud-init writes root's key.
+    // Root's key has the command that cloud-init gives it.
     let sentence = r#"echo 'Please login as the user \"ubuntu\" rather than the user \"root\".'; exit 142"#;
     shell.write("keys", &format!("command=\"{sentence}\" {}\n", shell.sh("cat key.pub").ok()));
     on(&shell, 1, &format!("cp {}/keys /etc/ssh/keys", shell.folder.path().display()));
@@ -110,7 +110,7 @@ fn name_server(shell: &Shell) -> Arc<AtomicBool> {
             if !knows.load(Ordering::SeqCst) {
                 reply[3] |= NO_SUCH_NAME;
             } else if reply.ends_with(&TYPE_A) {
-                // One answer: the name of the question is at 127.0.0.1, for no time.
+                // The reply has one record: the name is at 127.0.0.1, with a TTL of 0.
                 reply[7] = 1;
                 reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 0, 0, 1]);
             }

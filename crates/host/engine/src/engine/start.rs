@@ -469,7 +469,7 @@ impl Preparation {
         };
         user.additional_gids.extend(&edits.additional_gids);
         self.mounts.extend(edits.mounts());
-        // As in Docker, the image gets it even if a mount covers it.
+        // The working directory is made in the root even if a mount covers it, as in Docker.
         let working_dir = spec::working_dir(&record.config.working_dir);
         root.create_dir_all(&root.mount_point(Path::new(working_dir)))
             .map_err(EngineError::file("failed to create the working directory", working_dir))?;

@@ -179,7 +179,7 @@ fn namespaces(input: &SpecInput<'_>) -> Value {
     if private_cgroup(input) {
         list.push(json!({ "type": "cgroup" }));
     }
-    // As in Docker 29, it has the host's clocks.
+    // The time namespace has the host's clocks, as in Docker 29.
     if input.features.time_namespace {
         list.push(json!({ "type": "time" }));
     }

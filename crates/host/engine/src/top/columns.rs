@@ -283,7 +283,7 @@ struct Date {
 impl Date {
     fn of(seconds: i64) -> Self {
         const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-        /// From the first day of 1970.
+        /// The list begins with the weekday of 1970-01-01.
         const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
         let text = Timestamp::from_secs(seconds.max(1)).to_string();
         let part =

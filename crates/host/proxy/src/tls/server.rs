@@ -60,7 +60,7 @@ struct Rank {
 fn best(candidates: &[Candidate], tomorrow: Timestamp) -> Option<(Rank, &Arc<CertifiedKey>)> {
     let rank =
         |it: &Candidate| Rank { is_preferred: it.is_brought && it.not_after > tomorrow, not_after: it.not_after };
-    // Of equal ones, the first is served.
+    // The first certificate is served if several have the same rank.
     candidates.iter().rev().map(|candidate| (rank(candidate), &candidate.key)).max_by_key(|(rank, _)| *rank)
 }
 
