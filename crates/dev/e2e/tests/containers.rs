@@ -134,8 +134,10 @@ fn exec_runs_beside_with_and_without_a_terminal() {
     assert_eq!(words("-eo pid,comm"), "PID COMMAND sleep");
     assert_eq!(words("axo user,pid,stat,tty,args --sort=-rss"), "USER PID STAT TT COMMAND root Ss ? sleep");
     assert!(words("auxww").starts_with("USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND root "));
-    // Docker has them since 29.
-    if !lab.is_dockerd() && std::path::Path::new("/proc/self/ns/time").exists() {
+    // Docker gives containers a time namespace since 29.
+    let has_time_namespaces =
+        std::path::Path::new("/proc/self/ns/time").exists() && std::env::var_os("SKEP_KERNEL_WITHOUT").is_none();
+    if !lab.is_dockerd() && has_time_namespaces {
         let time = |pid: &str| lab.docker(1, &format!("exec box readlink /proc/{pid}/ns/time")).ok();
         assert_eq!(time("1"), time("self"));
         assert_ne!(time("1"), lab.on(1, &["readlink", "/proc/self/ns/time"]).ok());
