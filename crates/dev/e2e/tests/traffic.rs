@@ -179,13 +179,17 @@ fn proxy_protocol_gives_haproxy_the_client_and_the_destination() {
     check("scaling");
     drop(load);
 
-    // An open connection ends with the daemon. The next one is accepted when the daemon runs again.
+    // The relay is a process of its own, so an open connection outlives the daemon.
     let mut open = TcpStream::connect((lab.address(1), 8080)).expect("connected");
     open.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
     let daemon = lab.on(1, &["cat", "/run/skep.pid"]).ok();
     lab.on(1, &["kill", "-9", &daemon]).ok();
-    assert!(open.read(&mut [0]).map_or(true, |length| length == 0));
-    eventually(LATER, "the daemon is back", || told(&lab, 1, 8080).is_some());
+    open.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("the connection is still open");
+    let mut answer = String::new();
+    open.read_to_string(&mut answer).expect("an answer");
+    assert!(answer.contains(&open.local_addr().expect("an address").to_string()), "{answer}");
+    eventually(LATER, "the daemon is back", || lab.docker(1, "service ls").code == 0);
+    assert!(told(&lab, 1, 8080).is_some());
 
     // Without the label the kernel balances again, and haproxy waits in vain for a header.
     lab.docker(1, "service update --detach --label-rm skep.mesh.proxy-protocol web").ok();
