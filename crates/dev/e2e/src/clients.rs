@@ -1,12 +1,11 @@
 //! The docker CLI and Compose that drive a lab. `./test` installs them, and sets the variables.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
-    /// The CLI on the PATH, which a lab has unless its test chooses. Released daemons refuse updates from CLI 29.
-    OnPath,
-    /// The newest that can be installed.
+    /// The default of a lab: the CLI on the PATH, where `./test` puts the newest that it can install.
     Newest,
     /// CLI 20.10 and Compose 1.29.
     Debian12,
@@ -15,10 +14,19 @@ pub enum Clients {
 impl Clients {
     pub fn docker(self) -> OsString {
         match self {
-            Self::OnPath => std::env::var_os("SKEP_E2E_DOCKER").unwrap_or_else(|| "docker".into()),
-            Self::Newest => std::env::var_os("SKEP_E2E_NEWEST_DOCKER").unwrap_or_else(|| Self::OnPath.docker()),
+            Self::Newest => "docker".into(),
             Self::Debian12 => named_by("SKEP_E2E_OLD_DOCKER"),
         }
+    }
+
+    /// A `PATH` on which scripts find this CLI as `docker`.
+    pub fn path(self) -> OsString {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if self == Self::Newest {
+            return path;
+        }
+        let folder = PathBuf::from(self.docker()).with_file_name("");
+        std::env::join_paths([folder].into_iter().chain(std::env::split_paths(&path))).expect("no colon in a folder")
     }
 
     pub fn compose(self) -> OsString {

@@ -232,7 +232,7 @@ impl Lab {
     }
 
     fn start(name: String, other: Option<String>, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
-        let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new(), clients: Clients::OnPath };
+        let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new(), clients: Clients::Newest };
         let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];
         if let Some(daemon) = &other {
             words.extend(["--daemon", daemon]);

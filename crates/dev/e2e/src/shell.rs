@@ -32,6 +32,7 @@ impl Shell {
         let mut command = Command::new("sh");
         command.args(["-ec", &format!("{FUNCTIONS}\n{script}")]).current_dir(&self.folder).env_remove("DOCKER_CONTEXT");
         command.env("DOCKER_HOST", format!("unix://{}", self.lab.socket(1))).env("SKEP", skep_binary());
+        command.env("PATH", self.lab.clients.path());
         command.envs(self.variables.clone()).env("LAB", self.lab.name()).env("MACHINE", self.lab.machine_address());
         command.envs((1..=self.lab.size()).map(|node| (format!("NODE{node}"), self.lab.address(node))));
         command.envs(

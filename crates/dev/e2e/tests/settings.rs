@@ -101,7 +101,8 @@ fn an_image_without_etc_has_no_changes_and_a_bare_port_is_tcp() {
     skep_e2e::api::call(lab.socket(1), "POST", "/containers/create?name=box", &body, skep_e2e::SOON);
     lab.docker(1, "start box").ok();
     assert_eq!(lab.docker(1, "diff box").ok(), "");
-    assert!(lab.docker(1, "inspect -f {{.Config.ExposedPorts}} box").ok().contains("8080:"));
+    let (_, stored) = lab.api("GET", "/containers/box/json", &serde_json::Value::Null);
+    assert_eq!(stored["Config"]["ExposedPorts"]["8080"], serde_json::json!({}), "{stored}");
     assert!(lab.docker(1, "inspect -f {{.NetworkSettings.Ports}} box").ok().contains("8080/tcp:"));
 }
 

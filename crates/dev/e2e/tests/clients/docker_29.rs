@@ -1,11 +1,11 @@
 //! Behaviour that came with Docker 29.
 
 use serde_json::json;
-use skep_e2e::{Clients, Lab};
+use skep_e2e::Lab;
 
 #[test]
 fn requests_that_came_with_docker_29_are_served() {
-    let lab = Lab::swarm(1, 0).with(Clients::Newest);
+    let lab = Lab::swarm(1, 0);
     if lab.is_dockerd() {
         return;
     }

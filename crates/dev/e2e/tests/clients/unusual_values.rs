@@ -4,11 +4,11 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
-use skep_e2e::{Clients, Lab, SOON, eventually};
+use skep_e2e::{Lab, SOON, eventually};
 
 #[test]
 fn unusual_queries_and_paths_are_taken_as_by_dockerd() {
-    let lab = Lab::swarm(1, 0).with(Clients::Newest);
+    let lab = Lab::swarm(1, 0);
     lab.give_busybox();
     lab.docker(1, "run --name web busybox echo hello").ok();
     words_have_any_case(&lab);

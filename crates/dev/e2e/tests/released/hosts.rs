@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use skep_e2e::load::{self, Load};
-use skep_e2e::{LATER, Lab, eventually, skep_binary};
+use skep_e2e::{Clients, LATER, Lab, eventually, skep_binary};
 
 /// The two releases that call themselves 0.1.0, by their commit.
 pub(crate) const NOVEMBER: &str = "a661f51";
@@ -67,7 +67,8 @@ impl Upgrade {
         }
         let start = start.to_str().expect("a plain path");
         let lab = Lab::up(&["--managers", &managers.to_string(), "--workers", &workers.to_string(), "--daemon", start]);
-        Some((Self(folder), lab))
+        // Releases up to 0.3.0 refuse the updates of CLI 29.
+        Some((Self(folder), lab.with(Clients::Debian12)))
     }
 
     /// Installs a program and restarts the daemon. The containers go on running.
