@@ -1,7 +1,8 @@
 //! The port, tokens and watches.
 
 use serde_json::Value;
-use skep_e2e::Following;
+use skep_e2e::shell::Shell;
+use skep_e2e::{Following, Lab};
 
 use crate::kubernetes::cluster::Cluster;
 
@@ -24,6 +25,27 @@ spec:
 /// Defines `api`, a curl with the admin's token that trusts only the swarm's root.
 const CURL: &str = r#"docker swarm ca >root.pem
     api() { get --cacert root.pem -H "Authorization: Bearer $(sed -n 's/.*token: "\(.*\)"/\1/p' kubeconfig)" "$@"; }"#;
+
+/// Uses curl, because the tier `smoke` has no kubectl.
+#[test]
+fn a_deployment_that_is_posted_to_the_api_gets_its_pods() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell.lab.give_busybox();
+    shell.write(
+        "web.yaml",
+        &format!(
+            "{}        imagePullPolicy: Never\n        command: [sleep, 1d]\n",
+            WEB.replace("replicas: 0", "replicas: 2")
+        ),
+    );
+    shell.sh("skep settings set kubernetes.enabled=true; umask 077; skep kubeconfig --name admin >kubeconfig").ok();
+    let api = |arguments: &str| format!("{CURL}\napi {arguments}");
+    let deployments = "https://$NODE1:6443/apis/apps/v1/namespaces/default/deployments";
+    shell.soon(&api(deployments), "DeploymentList");
+    let post = format!("-H 'Content-Type: application/yaml' --data-binary @web.yaml -w '%{{http_code}}' {deployments}");
+    assert!(shell.sh(&api(&post)).ok().ends_with("201"));
+    shell.soon(&api(&format!("{deployments}/web")), r#""readyReplicas":2"#);
+}
 
 #[test]
 fn the_port_follows_settings_roles_and_the_root_and_needs_a_token() {
