@@ -26,9 +26,7 @@ pub struct Context<'a> {
 /// Runs a test by each protocol, on a host with `busybox`. dockerd's classic builder lacks much of the language.
 pub fn by_both_protocols(test: impl Fn(&Context<'_>)) {
     let lab = Lab::host(&[]);
-    if let Some(context) = Context::buildkit(&lab) {
-        test(&context);
-    }
+    test(&Context::buildkit(&lab));
     if !lab.is_dockerd() {
         assert_eq!(lab.api("POST", "/build/prune?all=1", &serde_json::Value::Null).0, 200);
         test(&Context::new(&lab, Protocol::Classic));
@@ -50,12 +48,11 @@ impl<'a> Context<'a> {
         context
     }
 
-    /// Returns `None` if buildx is not installed.
-    pub fn buildkit(lab: &'a Lab) -> Option<Self> {
+    /// A context for `docker buildx`, which must be installed.
+    pub fn buildkit(lab: &'a Lab) -> Self {
         let context = Self::new(lab, Protocol::BuildKit);
-        let is_installed = context.docker("buildx version").code == 0;
-        assert!(is_installed || std::env::var_os("SKEP_E2E_PLUGINS").is_none(), "SKEP_E2E_PLUGINS has no buildx");
-        is_installed.then_some(context)
+        assert_eq!(context.docker("buildx version").code, 0, "buildx is missing: ./test installs it");
+        context
     }
 
     pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {

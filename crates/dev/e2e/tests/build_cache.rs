@@ -50,7 +50,8 @@ fn later_steps_depend_on_earlier_commands_but_only_on_the_files_of_other_stages(
 #[test]
 fn the_cache_travels_through_a_registry_only_when_asked() {
     let lab = Lab::host(&[]);
-    let (_registry, Some(context)) = (Registry::start(&lab), Context::buildkit(&lab)) else { return };
+    let _registry = Registry::start(&lab);
+    let context = Context::buildkit(&lab);
     let fresh = |context: &Context<'_>, steps: &str, flags| {
         context.docker("builder prune -af").ok();
         context.on_busybox(steps, flags).ok();
@@ -131,7 +132,7 @@ fn a_failed_build_has_freed_its_space_when_the_client_sees_the_error() {
     let left = || std::fs::read_dir(&workspaces).expect("the folder of workspaces").count();
     // Their removal takes longer than the client needs to exit.
     let many_files = "mkdir many; cd many; seq 30000 | xargs mkdir";
-    for context in Context::buildkit(&lab).into_iter().chain([Context::new(&lab, Protocol::Classic)]) {
+    for context in [Context::buildkit(&lab), Context::new(&lab, Protocol::Classic)] {
         context.on_busybox(&format!("RUN {many_files}; exit 3"), "").fails("code: 3");
         assert_eq!(left(), 0, "the failed step, {:?}", context.protocol);
         let stages = [

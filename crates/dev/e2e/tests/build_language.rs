@@ -179,7 +179,7 @@ fn the_classic_builder_keeps_the_rules_that_buildkit_dropped() {
 #[test]
 fn buildkit_clients_get_its_environment() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else { return };
+    let context = Context::buildkit(&lab);
     let file = "# check=error=true\nFROM busybox\nEXPOSE $PORT 82/\nWORKDIR /a/\n\
         RUN cat >/conf << 'END-CONF'\nlisten 80\nEND-CONF\nRUN [\"sh\", \"-c\", \"! grep HOSTNAME /proc/1/environ\"]";
     context.build(file, "").ok();
@@ -190,7 +190,7 @@ fn buildkit_clients_get_its_environment() {
 #[test]
 fn unused_stages_and_blank_images_are_found_by_buildx_check() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else { return };
+    let context = Context::buildkit(&lab);
     let said = context.build("FROM busybox AS unused\nENV a=$b\nFROM busybox", "--check");
     assert!(said.code != 0 && said.stdout.contains("UndefinedVar"), "{}", said.stdout);
     let said = context.build("ARG BUILD_FROM\nFROM $BUILD_FROM", "--check").stdout;
@@ -201,7 +201,7 @@ fn unused_stages_and_blank_images_are_found_by_buildx_check() {
 #[test]
 fn the_longest_chain_of_stages_is_built() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else { return };
+    let context = Context::buildkit(&lab);
     context.write("a", "passed on");
     let stage = |number: u32| format!("FROM busybox AS s{number}\nCOPY --from=s{} /a /a\n", number - 1);
     let chain = String::from_iter((2..=100).map(stage));

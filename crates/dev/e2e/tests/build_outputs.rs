@@ -79,7 +79,7 @@ fn git_repositories_are_sources_and_contexts() {
 #[test]
 fn targets_and_named_contexts_feed_other_builds() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else { return };
+    let context = Context::buildkit(&lab);
     // conformance: works | docker build --build-context | directories, images, URLs; not oci-layout
     context
         .build(
@@ -102,7 +102,8 @@ fn targets_and_named_contexts_feed_other_builds() {
 #[test]
 fn results_go_to_directories_archives_and_registries() {
     let lab = Lab::host(&[]);
-    let (_registry, Some(context)) = (Registry::start_private(&lab), Context::buildkit(&lab)) else { return };
+    let _registry = Registry::start_private(&lab);
+    let context = Context::buildkit(&lab);
     // conformance: works | docker build --output of type local and tar
     context.shell("ln -s a.txt d/link; head -c 5000000 /dev/urandom >d/big; chmod 750 d/big");
     context.write("Dockerfile", "FROM scratch\nCOPY --chown=5:5 d /");
@@ -146,9 +147,7 @@ fn results_go_to_directories_archives_and_registries() {
 #[test]
 fn warnings_and_answers_come_by_buildx_check() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else {
-        return;
-    };
+    let context = Context::buildkit(&lab);
     // conformance: works | docker build --check, --call=outline, --call=targets
     let file = "# app is the server\nFROM busybox as app\n# PORT to listen on\nARG PORT=80\nENV A=$TYPO";
     let said = context.build(file, "").ok();

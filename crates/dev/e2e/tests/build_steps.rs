@@ -71,7 +71,7 @@ fn steps_have_their_networks_and_limits() {
 #[test]
 fn secrets_and_agents_reach_only_their_step() {
     let lab = Lab::host(&[]);
-    let Some(context) = Context::buildkit(&lab) else { return };
+    let context = Context::buildkit(&lab);
     // conformance: works | docker build --secret | as a file or a variable
     let steps = format!(
         "RUN --mount=type=secret,id=t,env=T,required=true --mount=type=secret,id=t,uid=7 --mount=type=secret,id=absent \

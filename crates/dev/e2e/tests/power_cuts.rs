@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use skep_e2e::build::{Context, Protocol};
+use skep_e2e::build::Context;
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
 
@@ -101,7 +101,7 @@ fn a_built_image_is_whole_after_a_power_cut_and_the_cache_gives_no_empty_file() 
     let lab = &shell.lab;
     lab.give_busybox();
     // Only buildx's contexts are kept.
-    let context = Context::buildkit(lab).unwrap_or_else(|| Context::new(lab, Protocol::Classic));
+    let context = Context::buildkit(lab);
     let dockerfile = |last: &str| {
         format!(
             "FROM busybox AS first\nRUN echo step >/step\nFROM busybox\nCOPY --from=first /step /\nRUN echo {last} >/last

@@ -47,13 +47,12 @@ fn a_random_tree_is_the_same_after_every_path_that_packs_or_unpacks_it() {
         return;
     }
     journey.through_a_context(&Context::new(&lab, Protocol::Classic));
-    if let Some(buildkit) = Context::buildkit(&lab) {
-        let of_buildx = Traits { user_xattrs: true, ..without_owners };
-        Journey { lab: &lab, sample: &Sample::new(seed, of_buildx) }.through_a_context(&buildkit);
-        // buildx sets the attributes of a file before it writes its content, which clears capabilities.
-        let sample = Sample::new(seed, Traits { capabilities: false, ..of_buildx });
-        Journey { lab: &lab, sample: &sample }.through_an_output_directory(&buildkit);
-    }
+    let buildkit = Context::buildkit(&lab);
+    let of_buildx = Traits { user_xattrs: true, ..without_owners };
+    Journey { lab: &lab, sample: &Sample::new(seed, of_buildx) }.through_a_context(&buildkit);
+    // buildx sets the attributes of a file before it writes its content, which clears capabilities.
+    let sample = Sample::new(seed, Traits { capabilities: false, ..of_buildx });
+    Journey { lab: &lab, sample: &sample }.through_an_output_directory(&buildkit);
 }
 
 struct Journey<'a> {
@@ -99,7 +98,7 @@ impl Journey<'_> {
 
     fn through_stages(&self) {
         let Self { lab, sample } = self;
-        let context = Context::buildkit(lab).unwrap_or_else(|| Context::new(lab, Protocol::Classic));
+        let context = Context::buildkit(lab);
         fs::copy(sample.path("t.tar"), context.path("t.tar")).unwrap();
         let run = format!("RUN --mount=target=/context set -f; {TAR} --delay-directory-restore -xf /context/t.tar");
         for (way, step) in [("RUN", &*run), ("ADD", "ADD t.tar /"), ("COPY --from", "COPY --from=imported / /")] {

@@ -4,7 +4,7 @@
 //! CONTRIBUTING.md has the commands.
 
 use skep_e2e::build::Context;
-use skep_e2e::{Clients, Lab, busybox_tar};
+use skep_e2e::{Lab, busybox_tar};
 
 use super::image_commands::{ROOT_TAR, Sequence};
 
@@ -13,7 +13,7 @@ const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/imag
 
 /// Builds go through buildx, because dockerd's classic builder adds an image for each step.
 fn client(lab: &Lab) -> Context<'_> {
-    let client = Context::buildkit(lab).expect("buildx is installed: ./test does that");
+    let client = Context::buildkit(lab);
     std::fs::write(client.path(ROOT_TAR), busybox_tar()).expect("a file");
     client
 }
@@ -31,8 +31,8 @@ fn generated_commands_on_images_end_as_on_dockerd() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let host = ["--workers", "0", "--no-swarm"];
     // The recording is of CLI 29, which lists no untagged images unless asked.
-    let lab = Lab::up(&host).with(Clients::Newest);
-    let peer = std::env::var("SKEP_IMAGES_PEER").ok().map(|daemon| Lab::peer(&daemon, &host).with(Clients::Newest));
+    let lab = Lab::up(&host);
+    let peer = std::env::var("SKEP_IMAGES_PEER").ok().map(|daemon| Lab::peer(&daemon, &host));
     let (ours, theirs) = (client(&lab), peer.as_ref().map(client));
     let (mut recording, mut differing) = (String::new(), Vec::new());
     let first = number("SKEP_IMAGES_SEED", 1);

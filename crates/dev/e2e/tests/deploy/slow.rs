@@ -129,7 +129,7 @@ fn a_plan_ends_when_its_client_leaves() {
 #[test]
 fn a_build_outlasts_a_registry_that_is_busy_with_its_push() {
     let Some((shell, _registry)) = with_a_busy_registry() else { return };
-    let Some(context) = Context::buildkit(&shell.lab) else { return };
+    let context = Context::buildkit(&shell.lab);
     context.write("Dockerfile", "FROM scratch\nCOPY f /");
     context.docker("build --push -t node1:5001/pushed .").ok();
     shell.says("grep ' 503 ' busy.log", "/pushed/manifests/latest");

@@ -44,10 +44,7 @@ fn request(host: SocketAddr) -> io::Result<()> {
 #[test]
 fn traefik_is_taken_over_and_given_back_without_a_lost_request_or_a_new_certificate() {
     let Some(swarm) = Swarm::start(1, 1) else { return };
-    if swarm.sh("command -v traefik").code != 0 {
-        eprintln!("skipped: Traefik is not installed");
-        return;
-    }
+    swarm.sh("command -v traefik").ok();
     swarm.write("traefik.yml", STATIC);
     swarm.write("dynamic.toml", DYNAMIC);
     swarm.sh(&format!("{AUTHORITY}; bundle site DNS:site.test; {ACME_JSON}; chmod 600 acme.json")).ok();
@@ -99,10 +96,7 @@ fn traefik_is_taken_over_and_given_back_without_a_lost_request_or_a_new_certific
 #[test]
 fn a_plain_traefik_on_a_worker_keeps_its_ports_if_a_route_fails_in_the_proxy() {
     let Some(swarm) = Swarm::start(1, 1) else { return };
-    if swarm.sh("command -v traefik").code != 0 {
-        eprintln!("skipped: Traefik is not installed");
-        return;
-    }
+    swarm.sh("command -v traefik").ok();
     // This server is in Traefik's own network namespace, where the proxy does not find it.
     swarm.write("dynamic.toml", &DYNAMIC.replace("http://web", "http://127.0.0.1:81"));
     swarm

@@ -1,5 +1,5 @@
-//! The requests of `cases.txt` on the services of `stack.yml`. Where Traefik v3 is installed, it reads the same swarm,
-//! and every line of each answer must equal its own: status, headers, and the request as the application saw it.
+//! The requests of `cases.txt` on the services of `stack.yml`. Traefik v3 reads the same swarm, and every line of
+//! each answer must equal its own: status, headers, and the request as the application saw it.
 
 use std::collections::BTreeSet;
 
@@ -36,16 +36,14 @@ fn requests_are_answered_as_traefik_answers_them() {
     swarm.write("stack.yml", include_str!("stack.yml"));
     swarm.sh(&format!("skep proxy set {SETTINGS}; docker stack deploy --resolve-image never -c stack.yml app")).ok();
     swarm.soon("docker service ls | grep -c 1/1", "4");
-    let has_peer = swarm.sh("command -v traefik").code == 0;
-    if has_peer {
-        let mounts = "-v $(command -v traefik):/traefik -v /run/skep/readonly.sock:/var/run/docker.sock";
-        let run =
-            format!("docker -H unix://{} run -d --network net -p 80-82:80-82 -p 443-444:443-444", swarm.lab.socket(2));
-        let libraries = "-v /lib:/lib:ro -v /lib64:/lib64:ro";
-        swarm.sh(&format!("{run} {mounts} {libraries} echo /traefik --global.checkNewVersion=false {SETTINGS}")).ok();
-        swarm.soon("TO=$NODE2 get -kv https://tls", "TRAEFIK DEFAULT CERT");
-        swarm.soon("TO=$NODE2 get a", "name=a");
-    }
+    swarm.sh("command -v traefik").ok();
+    let mounts = "-v $(command -v traefik):/traefik -v /run/skep/readonly.sock:/var/run/docker.sock";
+    let run =
+        format!("docker -H unix://{} run -d --network net -p 80-82:80-82 -p 443-444:443-444", swarm.lab.socket(2));
+    let libraries = "-v /lib:/lib:ro -v /lib64:/lib64:ro";
+    swarm.sh(&format!("{run} {mounts} {libraries} echo /traefik --global.checkNewVersion=false {SETTINGS}")).ok();
+    swarm.soon("TO=$NODE2 get -kv https://tls", "TRAEFIK DEFAULT CERT");
+    swarm.soon("TO=$NODE2 get a", "name=a");
     swarm.soon("get a app-b app-c auth | grep -c -e ^name=", "4");
 
     let mut faults = Vec::new();
@@ -63,7 +61,7 @@ fn requests_are_answered_as_traefik_answers_them() {
         {
             faults.push(format!("{case}\n    unexpected: {ours:.600?}"));
         }
-        let theirs = if has_peer { ask(2) } else { continue };
+        let theirs = ask(2);
         let (ours, theirs) = (comparable(&ours), comparable(&theirs));
         if ours != theirs {
             faults.push(format!(

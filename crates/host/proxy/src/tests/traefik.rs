@@ -12,15 +12,9 @@ use super::*;
 const EXCHANGES_PER_ROUND: usize = 200;
 const EXPRESSIONS_PER_ROUND: usize = 60;
 
-/// Seeds of the rounds. There are none if Traefik is not installed.
+/// Seeds of the rounds.
 pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).map_or(1, |text| text.parse().unwrap());
-    let mut folders = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
-    folders.retain(|folder| folder.join("traefik").exists());
-    if folders.is_empty() {
-        eprintln!("skipped: traefik is not on the PATH; ./test installs it");
-        return 0..0;
-    }
     number("SKEP_TRAEFIK_SEED")..number("SKEP_TRAEFIK_SEED") + number("SKEP_TRAEFIK_ROUNDS")
 }
 
@@ -89,7 +83,7 @@ impl Pair {
             .current_dir(folder.path())
             .stdout(Stdio::null())
             .spawn()
-            .unwrap();
+            .expect("./test installs Traefik");
         let pair = Self { host, task, traefik, traefik_address, _folder: folder };
         until("Traefik listens", async || TcpStream::connect(traefik_address).await.is_ok()).await;
         let ready = async || ask(traefik_address, b"GET / HTTP/1.1\r\nHost: ready\r\n\r\n").await;
@@ -219,9 +213,6 @@ async fn generated_exchanges_pass_as_they_pass_traefik() {
         if !options.is_empty() {
             write!(routers, " R.{name}.middlewares={name} M.{name}.{options}").unwrap();
         }
-    }
-    if seeds().is_empty() {
-        return;
     }
     let pair = Pair::start(&routers).await;
     for seed in seeds() {
