@@ -1,5 +1,5 @@
-# Sourced by ./demo, ./test, ./check and the scripts around them: messages, the build folder, and the list of what a run
-# has left out. Needs no root, and installs nothing.
+# Sourced by ./demo, ./test, ./check and the scripts around them: messages, and the build folder.
+# Needs no root, and installs nothing.
 
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -54,17 +54,4 @@ use_build_folder() {
     fi
     as_builder mkdir -p "$CARGO_TARGET_DIR"
     pwd -P | as_builder tee "$last_clone" >/dev/null
-}
-
-left_out=()
-# leave_out WHAT WHY: records a part that this run does without. In CI nothing may be left out.
-leave_out() {
-    [ "${CI:-}" != true ] || die "CI would leave out $1, because $2"
-    say "leaving out $1"
-    left_out+=("$1, because $2")
-}
-list_left_out() {
-    [ ${#left_out[@]} != 0 ] || return 0
-    printf '\nLeft out\n'
-    printf '  - %s.\n' "${left_out[@]}"
 }

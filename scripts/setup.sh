@@ -2,9 +2,7 @@
 # Works on Debian and Ubuntu with Rust installed; anything else is asked to bring the programs itself.
 
 . scripts/common.sh
-
-# SKEP_PROFILE=release runs the demo or the tests with the fully optimised program, which takes much longer to build.
-case ${SKEP_PROFILE:-} in '' | quick | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use quick or release" ;; esac
+. scripts/build.sh
 
 # become_root SCRIPT [ARGUMENT…]: starts the script again under sudo. That asks once, before the long build.
 become_root() {
@@ -132,21 +130,6 @@ setup_drbd() {
     setup qemu-system-x86 python3 iproute2 e2fsprogs postgresql openssh-client openssh-server
     update_packages
 }
-
-# Builds the optimised program, and names it in SKEP_BIN.
-build() {
-    SKEP_PROFILE=${SKEP_PROFILE:-quick}
-    export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
-    stage "building skep (profile $SKEP_PROFILE)"
-    if [ ! -x "$SKEP_BIN" ] && [ "$SKEP_PROFILE" = quick ]; then
-        say "the first build compiles every dependency: 10 to 20 minutes on two cores, less on more"
-    fi
-    as_builder cargo build --profile "$SKEP_PROFILE" --locked --package skep
-    say "the program is $SKEP_BIN"
-}
-
-# In one command: built apart, the programs would have other variants of their dependencies than the tests.
-build_tests() { as_builder cargo build --workspace --locked --keep-going --all-targets; }
 
 # unpack_packages FOLDER PACKAGE…: unpacks packages that would conflict with a Docker of this machine.
 unpack_packages() {

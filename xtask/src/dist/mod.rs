@@ -36,7 +36,7 @@ pub(crate) struct Options {
     /// Make the files for all targets
     #[arg(long, conflicts_with_all = ["binary", "target"])]
     all: bool,
-    /// Profile of cargo; `quick` is enough to try a package
+    /// Profile of cargo; `dev` is enough to try a package
     #[arg(long, default_value = "release", conflicts_with = "binary")]
     profile: String,
     /// URL at which the files will be, for the install scripts
