@@ -25,9 +25,16 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
     // A command in a container ends with the supervisor.
     let mut exec = shell.script("skep exec -T web sh -c 'echo begun; sleep 999' >log 2>&1").spawn().expect("sh runs");
     shell.soon("cat log", "begun");
+    let mut run =
+        shell.script("docker run --rm busybox sh -c 'echo begun; sleep 999' >run 2>&1").spawn().expect("sh runs");
+    shell.soon("cat run", "begun");
     lab.on(1, &["sh", "-c", "kill -BUS $(ls /run/skep/processes | grep ^supervisor | cut -d. -f2)"]).ok();
     assert_eq!(exec.wait().expect("the command ends").code(), Some(255));
     shell.says("cat log", "On node1, skep's supervisor process died of SIGBUS");
+    assert!(!run.wait().expect("the container ends").success());
+    for command in ["cat run", "docker service ps --no-trunc shop_web", "skep timeline shop"] {
+        shell.soon(command, "supervisor process has died, and its containers with it");
+    }
 
     // SIGKILL cannot be caught, and a worker has no timeline of its own.
     lab.kill_daemon(2);

@@ -27,7 +27,10 @@ pub(crate) struct RunState {
     /// Number of runs that have ended.
     pub(crate) exits: u64,
     pub(crate) exit_code: i32,
+    /// Why the last start has failed.
     pub(crate) error: String,
+    /// True if the last run has ended because the supervisor died.
+    pub(crate) lost_supervisor: bool,
     pub(crate) removed: bool,
     /// True once its pod is closed, so that it cannot run again.
     pub(crate) has_pod_ended: bool,

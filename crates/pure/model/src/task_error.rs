@@ -3,6 +3,8 @@
 
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
 pub const OOM_KILLED: &str = "OOM killed";
+/// Why the engine has ended all containers of a host that stayed up.
+pub const SUPERVISOR_DIED: &str = "skep's supervisor process has died, and its containers with it";
 pub const NODE_CHANGED: &str = "assigned node no longer meets constraints";
 pub const START_FAILED: &str = "starting container failed";
 pub const INVALID_MOUNT: &str = "invalid mount config";

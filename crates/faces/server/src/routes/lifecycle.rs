@@ -8,6 +8,7 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use skep_api::container::{TopResponse, WaitError, WaitResponse};
 use skep_engine::container::{StopOptions, WaitCondition};
+use skep_model::task_error::SUPERVISOR_DIED;
 
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
@@ -99,6 +100,10 @@ async fn wait(State(state): State<ServerState>, Path(id): Path<String>, query: P
     let engine = state.engine().clone();
     let outcome = async move {
         match engine.wait(&id, condition).await {
+            Ok(outcome) if outcome.lost_supervisor => {
+                let message = format!("{SUPERVISOR_DIED}: run `skep doctor` on the host");
+                WaitResponse { status_code: outcome.exit_code.into(), error: Some(WaitError { message }) }
+            }
             // The start request reports why a start failed. An error here would be one of the wait.
             Ok(outcome) => WaitResponse { status_code: outcome.exit_code.into(), error: None },
             Err(error) => WaitResponse { status_code: -1, error: Some(WaitError { message: error.to_string() }) },

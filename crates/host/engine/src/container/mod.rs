@@ -480,6 +480,8 @@ pub enum WaitCondition {
 pub struct WaitOutcome {
     pub exit_code: i32,
     pub error: String,
+    /// True if the run has ended because the supervisor died. The exit code is then not the program's.
+    pub lost_supervisor: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use skep_image::{EventSink, ImageStore, ImageStoreConfig, ObjectKind};
 use skep_model::ContainerId;
+use skep_model::task_error::SUPERVISOR_DIED;
 use skep_os::{locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,6 +32,15 @@ use crate::volume::{Access, VolumeStore};
 
 /// The exit code of a process whose end nobody saw.
 const UNKNOWN_EXIT: i32 = 255;
+
+/// The cause of an end that the supervisor has not reported.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LostWith {
+    /// The daemon has just started, most likely in a boot.
+    Host,
+    /// The daemon ran all the time.
+    Supervisor,
+}
 
 impl Engine {
     /// Loads the records, finds or starts the supervisor, adopts the containers that still run, handles the end of all
@@ -174,7 +184,7 @@ impl Engine {
         for container in self.containers() {
             match known.remove(container.id.as_str()) {
                 Some(known) => self.adopt(&container, &connection, known).await?,
-                None => self.end_lost_run(&container, &connection).await,
+                None => self.end_lost_run(&container, &connection, LostWith::Host).await,
             }
         }
         // The daemon died before it had stored the container, or while it removed it.
@@ -220,7 +230,7 @@ impl Engine {
     }
 
     /// Handles a container that is marked as running, but whose process the supervisor does not have.
-    async fn end_lost_run(&self, container: &Arc<Container>, connection: &Connection) {
+    async fn end_lost_run(&self, container: &Arc<Container>, connection: &Connection, lost_with: LostWith) {
         if container.record().state.status == Status::Removing {
             self.remove_later(container);
             return;
@@ -234,8 +244,11 @@ impl Engine {
         let written = std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let lost = Exit { code: UNKNOWN_EXIT, signal: 0, at: skep_os::clock::now().0 };
         let exit = written.unwrap_or_else(|| {
-            // The container ended with its host, which does not count as a failure for its restart policy.
+            // The container did not fail by itself, so its restart policy does not count this end.
             container.change(|r| r.restart_count = 0);
+            if lost_with == LostWith::Supervisor {
+                container.change(|r| r.state.error = SUPERVISOR_DIED.to_owned());
+            }
             lost
         });
         self.end_run(container, connection, exit).await;
@@ -353,7 +366,7 @@ impl Engine {
                 Some(_) => {
                     let _ = self.watch_run(&container);
                 }
-                None => self.end_lost_run(&container, connection).await,
+                None => self.end_lost_run(&container, connection, LostWith::Supervisor).await,
             }
         }
     }

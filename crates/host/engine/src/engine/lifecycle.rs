@@ -271,7 +271,11 @@ impl Engine {
                 }
         };
         let outcome = match run_state.wait_for(over).await {
-            Ok(run_state) => WaitOutcome { exit_code: run_state.exit_code, error: run_state.error.clone() },
+            Ok(run_state) => WaitOutcome {
+                exit_code: run_state.exit_code,
+                error: run_state.error.clone(),
+                lost_supervisor: run_state.lost_supervisor,
+            },
             Err(_) => WaitOutcome::default(),
         };
         Ok(outcome)

@@ -198,6 +198,7 @@ impl Engine {
         let ((), _) = tokio::join!(self.clean_up(container), read);
         self.end_execs(&container.id);
         let message = self.termination_message(container.record(), exit.code != 0).await;
+        let lost_supervisor = container.record().state.error == skep_model::task_error::SUPERVISOR_DIED;
         let again = self.record_end(container, exit, oom, message);
         // This comes last: if the daemon is killed before it, the next one learns of the end again.
         let _ = connection.forget(container.id.as_str(), "").await;
@@ -208,6 +209,7 @@ impl Engine {
             run_state.restarting = again.is_some();
             run_state.exits += 1;
             run_state.exit_code = exit.code;
+            run_state.lost_supervisor = lost_supervisor;
         });
         match again {
             Some(wait) if self.inner.settled.load(Ordering::Acquire) => self.restart_after(container, wait),

@@ -9,7 +9,7 @@ use skep_model::overview::Tone;
 use skep_model::task::{Task, TaskState};
 
 use skep_control::census::has_crashed;
-use skep_model::task_error::{OOM_KILLED, START_FAILED, UNHEALTHY};
+use skep_model::task_error::{OOM_KILLED, START_FAILED, SUPERVISOR_DIED, UNHEALTHY};
 use skep_model::timeline::TimelineEntry;
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_store::{Event, Object, View};
@@ -109,6 +109,7 @@ fn failures(view: &View, old: &Task, new: &Task) -> Option<(u64, String)> {
             format!("could not run: {}", status.error)
         }
         _ if status.state == TaskState::Complete => "exited with code 0, but is meant to keep running".to_owned(),
+        _ if status.error.contains(SUPERVISOR_DIED) => format!("was killed: {SUPERVISOR_DIED}"),
         _ if skep_control::census::has_ended_with_host(view, new) => "ended with its host".to_owned(),
         _ if status.error.contains(UNHEALTHY) => format!("was stopped: {}", status.cause()),
         Some(code) if status.error.contains(OOM_KILLED) => {
