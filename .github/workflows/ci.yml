@@ -1,0 +1,16 @@
+# What every pull request must pass.
+name: ci
+on:
+  pull_request:
+  push:
+    branches: [main]
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  ci:
+    uses: ./.github/workflows/tests.yml
+    with:
+      command: .ci/run
