@@ -5,7 +5,7 @@ SKEP_PROFILE=${SKEP_PROFILE:-dev}
 case $SKEP_PROFILE in dev | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use dev or release" ;; esac
 
 # To estimate the time left: an average dependency compiles as long as this many lines of our own source.
-LINES_PER_DEPENDENCY=500
+LINES_PER_DEPENDENCY=400
 
 # Prints each package that the program is made of, and the work of compiling it, in lines.
 work_by_package() {
@@ -56,8 +56,17 @@ show_progress() {
     [ ! -t 2 ] || printf '\r\033[K' >&2
 }
 
-# Builds the program, and names it in SKEP_BIN.
+# Builds the program and names it in SKEP_BIN, unless that names one already, such as the program of a package.
 build() {
+    [ -n "${SKEP_BIN:-}" ] || compile_program
+    [ -x "$SKEP_BIN" ] || die "SKEP_BIN names $SKEP_BIN, which is no program"
+    # The hosts of labs compute the program's digest once for all.
+    export SKEP_DIGEST_CACHE=$CARGO_TARGET_DIR/digests
+    as_builder mkdir -p "$SKEP_DIGEST_CACHE"
+    say "the program is $SKEP_BIN"
+}
+
+compile_program() {
     local work built=$CARGO_TARGET_DIR/$SKEP_TARGET/${SKEP_PROFILE/dev/debug}/skep
     stage "building skep"
     [ -x "$built" ] || say "the first build downloads and compiles every dependency"
@@ -70,10 +79,6 @@ build() {
     # Labs copy the program, and its symbols are a large part of it.
     export SKEP_BIN=${built%/*}/stripped/skep
     strip_into "$SKEP_BIN" "$built"
-    # The hosts of labs compute the program's digest once for all.
-    export SKEP_DIGEST_CACHE=${SKEP_BIN%/*}/digests
-    as_builder mkdir -p "$SKEP_DIGEST_CACHE"
-    say "the program is $SKEP_BIN"
 }
 
 # strip_into COPY PROGRAM: renews a copy without symbols. Labs that run the old copy keep it.
