@@ -1,7 +1,7 @@
 //! Differential test: generated sequences of commands on images end on skep as on dockerd.
 //!
 //! dockerd's results come from `image_sequences.txt`, or from a real one if `SKEP_IMAGES_PEER` names it.
-//! CONTRIBUTING.md has the commands.
+//! docs/howto/searching-for-faults.md has the commands.
 
 use skep_e2e::build::Context;
 use skep_e2e::{Lab, busybox_tar};
@@ -22,7 +22,7 @@ fn recorded(seed: u64) -> Vec<String> {
     let recording = std::fs::read_to_string(RECORDING).expect("the recording");
     let lines = recording.lines().skip_while(|line| *line != format!("# seed {seed}")).skip(1);
     let lines = Vec::from_iter(lines.take_while(|line| !line.starts_with('#')).map(str::to_owned));
-    assert_eq!(lines.len(), COMMANDS_PER_SEQUENCE + 2, "record seed {seed} as CONTRIBUTING.md says");
+    assert_eq!(lines.len(), COMMANDS_PER_SEQUENCE + 2, "record seed {seed}: see searching-for-faults.md");
     lines
 }
 

@@ -1,7 +1,7 @@
 //! Differential test: skep and dockerd both accept a generated request, or both refuse it with the same status.
 //!
 //! Each variation is sent alone, then in random combinations. dockerd's answers come from `dockerd.txt`, or from a
-//! real one if `SKEP_REQUESTS_PEER` names it. CONTRIBUTING.md has the commands.
+//! real one if `SKEP_REQUESTS_PEER` names it. docs/howto/searching-for-faults.md has the commands.
 
 use serde_json::Value;
 use skep_e2e::Lab;
@@ -95,7 +95,7 @@ impl Peer {
                 assert_eq!(
                     words[0],
                     fingerprint(request),
-                    "dockerd.txt is outdated: record it as CONTRIBUTING.md says"
+                    "dockerd.txt is outdated: see docs/howto/searching-for-faults.md"
                 );
                 let status = words[1].parse().expect("a status");
                 (Expected { status, is_accepted_here: words.len() > 2 }, String::new())

@@ -28,8 +28,8 @@ pub(crate) enum Verdict {
 
 impl Oracle {
     pub(crate) fn find() -> io::Result<Oracle> {
-        let missing = "this test needs docker-compose 5.5.1, with its path in SKEP_COMPOSE_ORACLE. Run ./check, which \
-                       leaves it out, or ./test, which installs that program";
+        let missing = "this test needs docker-compose 5.5.1, with its path in SKEP_COMPOSE_ORACLE. Run \
+                       `./test with_compose::`, which installs that program";
         let program = env::var_os("SKEP_COMPOSE_ORACLE").map(PathBuf::from).filter(|program| program.is_file());
         let program = program.ok_or_else(|| io::Error::other(missing))?.canonicalize()?;
         Ok(Oracle { program, answers: None })

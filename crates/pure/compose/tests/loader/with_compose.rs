@@ -1,4 +1,4 @@
-//! Compares the loader with Docker Compose. These tests fail without it; `./test` installs it or leaves them out.
+//! Compares the loader with Docker Compose. These tests fail without it; `./test with_compose::` installs it.
 
 use std::env;
 
