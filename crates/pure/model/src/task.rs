@@ -131,6 +131,12 @@ pub struct Task {
 }
 
 impl Task {
+    /// Corrects a time that the task's node has reported. If the node's clock is far ahead of the leader's, the time
+    /// at which the leader stored the report stands in.
+    pub fn by_leaders_clock(&self, reported: Timestamp) -> Timestamp {
+        if reported.is_ahead_of(self.meta.updated_at) { self.meta.updated_at } else { reported }
+    }
+
     /// `web.1.<id>`, or `web.<node>.<id>` for a global service; also the name of its container.
     pub fn name(&self) -> String {
         format!("{}.{}", self.slot_name(), self.id)

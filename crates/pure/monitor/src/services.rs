@@ -194,7 +194,8 @@ fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSe
     };
     let has_given_up = is_short && failed().next().is_some();
     let is_recent = |task: &Task, at: Timestamp| {
-        now.since(at.believed(now)) < RECENT && !skep_control::stacks::is_forgiven(view, service, task, at)
+        now.since(task.by_leaders_clock(at).believed(now)) < RECENT
+            && !skep_control::stacks::is_forgiven(view, service, task, at)
     };
     let keeps_restarting = |task: &Task| {
         task.failures_in_place().is_some_and(|failures| failures.count >= 2 && is_recent(task, failures.last_at))

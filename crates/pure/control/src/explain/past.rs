@@ -69,7 +69,7 @@ impl ServiceContext<'_> {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
             is_current
                 && has_crashed(self.service, task)
-                && self.now.since(task.status.at.believed(self.now)) < REMEMBERED
+                && self.now.since(task.by_leaders_clock(task.status.at).believed(self.now)) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
         let error = if last.status.state == TaskState::Complete { EXIT_0 } else { &last.status.cause() };

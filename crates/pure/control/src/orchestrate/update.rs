@@ -279,7 +279,7 @@ fn config(service: &Service, state: UpdateState) -> UpdateConfig {
 fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Progress {
     let current = slot.live().filter(|t| service.is_current(t)).max_by_key(|t| t.status.state);
     if let Some(task) = current.filter(|t| t.is_ready()) {
-        return Progress::Done(task.status.at);
+        return Progress::Done(task.by_leaders_clock(task.status.at));
     }
     if let Some(failures) =
         current.and_then(|task| task.failures_in_place().filter(|_| !may_try_again(view, service, task)))

@@ -50,6 +50,31 @@ fn a_failure_that_is_dated_in_the_future_is_not_the_last_word_of_its_slot() {
 }
 
 #[test]
+fn a_worker_whose_clock_is_ahead_does_not_shorten_the_delay_of_an_update() {
+    use skep_model::assignment::TaskReport;
+    use skep_model::service::UpdateConfig;
+    use skep_model::task::TaskStatus;
+    let mut world = World::new(1);
+    let web = world.create("web", |spec| {
+        replicas(spec, 2);
+        spec.update = Some(UpdateConfig { parallelism: 1, delay: MINUTE, ..UpdateConfig::default() });
+    });
+    world.update(&web, |spec| spec.task.container.image = "new".into());
+    world.settle();
+    let updated = |world: &World| {
+        Vec::from_iter(world.running(&web).into_iter().filter(|task| task.spec.container.image == "new"))
+    };
+    let first = updated(&world).remove(0);
+    let status = TaskStatus { at: world.now.plus(HALF_A_YEAR), ..first.status };
+    world.apply(vec![Change::SetTaskStatus(vec![TaskReport { task_id: first.id, status }])]);
+    world.dirty.mark_all();
+    world.settle();
+    assert_eq!(updated(&world).len(), 1);
+    world.pass(MINUTE * 2);
+    assert_eq!(updated(&world).len(), 2);
+}
+
+#[test]
 fn an_update_that_began_under_a_clock_that_was_ahead_completes() {
     let mut world = World::new(1);
     let right = world.now;

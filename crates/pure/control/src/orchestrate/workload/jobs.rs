@@ -207,8 +207,9 @@ impl ServiceReconciler<'_> {
     }
 
     fn is_backing_off(&mut self, tasks: &[Arc<Task>]) -> bool {
-        let last_success = tasks.iter().filter(|task| is_complete(task)).map(|task| task.status.at).max();
-        let failures = tasks.iter().filter(|task| has_failed(self.plan.view(), task)).map(|task| task.status.at);
+        let end_of = |task: &Arc<Task>| task.by_leaders_clock(task.status.at);
+        let last_success = tasks.iter().filter(|task| is_complete(task)).map(end_of).max();
+        let failures = tasks.iter().filter(|task| has_failed(self.plan.view(), task)).map(end_of);
         let in_a_row = Vec::from_iter(failures.filter(|at| Some(*at) > last_success));
         let Some(last) = in_a_row.iter().max() else { return false };
         let delay = in_a_row.iter().skip(1).fold(FIRST_BACKOFF, |delay, _| (delay * 2).min(LONGEST_BACKOFF));

@@ -143,6 +143,7 @@ impl ServiceReconciler<'_> {
             && (min_ready.is_zero()
                 || task
                     .ready_since()
+                    .map(|since| task.by_leaders_clock(since))
                     .is_some_and(|since| self.plan.has_come(since.believed(self.plan.now()).plus(min_ready))))
     }
 
