@@ -2,7 +2,7 @@
 
 use skep_model::resource::Stored;
 use skep_model::volume::replication::BlockCopy;
-use skep_model::volume::{Home, HostVolumes, Marker, Origin, SetAsideCopy, SpentCopy, Volume};
+use skep_model::volume::{Home, HostVolumes, Marker, Origin, SPENT_KEPT, SetAsideCopy, SpentCopy, Volume};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
@@ -45,7 +45,18 @@ impl Kept<'_> {
     /// Whether the last move left it behind. A move replaces nothing, so this copy is only older than the data.
     fn is_source_of_move(&self, volume: &Stored<'_, Volume>) -> bool {
         let Some((marker, moved_at)) = self.copy.marker.as_ref().zip(volume.status.moved_at) else { return false };
-        volume.status.spent.contains(&SpentCopy::for_a_day(self.node.clone(), marker, moved_at))
+        if volume.status.spent.contains(&SpentCopy::for_a_day(self.node.clone(), marker, moved_at)) {
+            return true;
+        }
+        // The leader changes the end of the day if it has not seen it pass, or after a wrong clock. Then any spent copy
+        // that was set aside before the move ended may be its source.
+        let usual_end = moved_at.plus(SPENT_KEPT);
+        let is_changed = |until: Timestamp| {
+            until != SpentCopy::AT_ONCE && (until.is_ahead_of(usual_end) || moved_at.is_ahead_of(until))
+        };
+        let is_before_move = !self.copy.since.is_ahead_of(moved_at);
+        is_before_move
+            && volume.status.spent.iter().any(|spent| self.is(spent) && spent.kept_until.is_some_and(is_changed))
     }
 }
 

@@ -295,6 +295,24 @@ fn undo_takes_the_newest_copy_that_is_not_purged_and_keeps_what_it_displaces() {
 }
 
 #[test]
+fn undo_refuses_the_source_of_a_move_also_when_its_day_has_been_extended() {
+    use skep_model::volume::{SPENT_KEPT, SpentCopy};
+    let moved_at = Timestamp::from_secs(1);
+    for days in [1, 3] {
+        let mut swarm = shop();
+        let source = marker(7);
+        let copy =
+            SetAsideCopy { name: DATA.into(), since: moved_at, marker: Some(source.clone()), ..Default::default() };
+        swarm.report("n2", |report| drop(report.set_aside.insert(source.key(), copy)));
+        let spent = SpentCopy { node: id("n2"), key: source.key(), kept_until: Some(moved_at.plus(SPENT_KEPT * days)) };
+        let status = VolumeStatus { moved_at: Some(moved_at), spent: vec![spent], ..swarm.data().1 };
+        let moved = swarm.view().get::<Volume>(DATA).unwrap().with_status(status);
+        swarm.change(swarm.view().put(moved));
+        swarm.refuses(&undo(None), "lacks all later writes");
+    }
+}
+
+#[test]
 fn undo_takes_no_older_copy_while_the_host_has_yet_to_set_the_data_aside() {
     let mut swarm = shop();
     swarm.set_aside("n2", "old", -1);
