@@ -43,15 +43,15 @@ impl<'a> Registries<'a> {
         Self { node, tags: BTreeMap::new(), digests: BTreeMap::new(), manifests: BTreeMap::new() }
     }
 
-    /// Tries the logins that a pull would try, until one is not refused.
+    /// Tries each login and then none, as a pull does, until the registry answers.
     pub(super) async fn look(&mut self, view: &View, service: &Service) -> Result<Found, Failure> {
         let image = &service.spec.task.container.image;
         let running = image.parse::<Reference>().map_err(|error| Failure::Final(error.to_string()))?;
         let logins = Logins::of_service(view, &service.spec, &running);
         let mut outcome = self.look_with(view, service, &running, logins.auths.first()).await;
-        for login in logins.auths.iter().skip(1) {
+        for login in logins.auths.iter().map(Some).chain([None]).skip(1) {
             if matches!(outcome, Err(Failure::Final(_)))
-                && let Ok(found) = self.look_with(view, service, &running, Some(login)).await
+                && let Ok(found) = self.look_with(view, service, &running, login).await
             {
                 outcome = Ok(found);
             }
