@@ -29,7 +29,7 @@ pub fn catch_fatal_signals() {
             let _ = OVERFLOW_HANDLER.set(unsafe { std::mem::transmute::<usize, Handler>(earlier.sa_sigaction) });
         }
         action.sa_sigaction = die as Handler as usize;
-        action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_NODEFER | libc::SA_RESETHAND;
+        action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_NODEFER;
         // SAFETY: the handler makes only calls that are safe in a signal handler.
         unsafe { libc::sigaction(signal, &raw const action, std::ptr::null_mut()) };
     }
@@ -62,7 +62,10 @@ extern "C" fn die(signal: c_int, details: *mut libc::siginfo_t, context: *mut c_
     // SAFETY: these calls are safe in a signal handler, and every pointer is to a local buffer, to a path that is never
     // freed, or from the kernel. The standard library's handler gets the arguments that the kernel would give it.
     unsafe {
-        libc::prctl(libc::PR_SET_DUMPABLE, 0);
+        let not_dumpable: libc::c_ulong = 0;
+        libc::prctl(libc::PR_SET_DUMPABLE, not_dumpable);
+        // With `SA_RESETHAND`, a second thread with the same fault could dump a core before the line above.
+        libc::signal(signal, libc::SIG_DFL);
         if let Some(file) = own_file() {
             let record = libc::open(file.as_ptr(), libc::O_WRONLY | libc::O_APPEND | libc::O_CLOEXEC);
             write_line(record, format_args!("{signal} {}", libc::time(std::ptr::null_mut())));
