@@ -44,6 +44,9 @@ impl Inner {
         state.advertise = self.advertise_alone(request, &before, state.listen)?;
         if let Some(data_path) = address::data_path(&request.data_path_addr)? {
             state.data_path = Some(data_path);
+        } else if before.data_path == Some(before.advertise.ip()) {
+            // A data path on the advertised address moves with it.
+            state.data_path = Some(state.advertise.ip());
         }
 
         self.set(Membership::Joining);
