@@ -153,7 +153,11 @@ impl Host {
         };
         let Some(line) = exchange.await else {
             self.is_lost.store(true, Ordering::Relaxed);
-            let reason = last_words(&self.ssh, &mut *self.child.lock().await, "").await;
+            let mut child = self.child.lock().await;
+            let mut reason = last_words(&self.ssh, &mut child, "").await;
+            if child.try_wait().is_ok_and(|status| status.is_some_and(|status| status.success())) {
+                reason = anyhow!("the host has ended the session, because this machine sent nothing for too long");
+            }
             bail!(Lost { destination: self.ssh.destination.clone(), reason });
         };
         match serde_json::from_str::<Reply>(&line)? {
