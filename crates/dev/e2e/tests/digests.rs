@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};
-use skep_e2e::{Lab, Registry, busybox_tar};
+use skep_e2e::{Clients, Lab, Registry, busybox_tar};
 
 #[test]
 fn images_of_services_are_pinned_to_what_the_registry_has() {
@@ -37,7 +37,12 @@ fn images_of_services_are_pinned_to_what_the_registry_has() {
     lab.docker(1, &format!("service create --detach --no-resolve-image --name loose {image}")).ok();
     assert_eq!(image_of("loose"), image);
     // conformance: works | docker service update --image | CLI 29 sends a tag without its digest, as it does to dockerd
-    lab.docker(1, &format!("service update --detach --image {image}@{digest} loose")).ok();
+    let update = format!("service update --detach --image {image} loose");
+    lab.docker(1, &update).ok();
+    assert_eq!(image_of("loose"), image);
+    let mut older = std::process::Command::new(Clients::Debian12.docker());
+    older.args(["-H", &format!("unix://{}", lab.socket(1))]).args(update.split(' '));
+    assert!(older.status().expect("the CLI runs").success());
     assert_eq!(image_of("loose"), format!("{image}@{digest}"));
     // conformance: works | docker service create of an image that no registry has | a warning
     let ran = lab.docker(1, "service create --detach --name ghost node1:5000/nobody/has:1");

@@ -58,7 +58,7 @@ impl<'a> Selection<'a> {
             true => Some(filters.get("node").map(node).collect::<Result<_>>()?),
         };
         let desired = filters.get("desired-state").filter_map(desired_state).collect();
-        // moby looks only at the key.
+        // A value that is no boolean counts as true, because moby ignores the value.
         let up_to_date = filters.flag("_up-to-date").unwrap_or(Some(true));
         Ok(Self { filters, services, nodes, desired, up_to_date })
     }
