@@ -76,6 +76,8 @@ fn images_go_through_a_registry_to_every_host() {
     lab.docker(2, "rmi node1:5000/example/echo:other").ok();
     let again = lab.docker(2, "pull node1:5000/example/echo:latest").ok();
     assert!(again.contains("Status: Image is up to date for node1:5000/example/echo:latest"), "{again}");
+    let foreign = lab.docker(2, "pull --platform linux/s390x node1:5000/example/echo").ok();
+    assert!(foreign.contains("WARNING: ") && foreign.contains("does not match the specified platform"), "{foreign}");
     assert_eq!(lab.docker(2, "run --rm node1:5000/example/echo").ok(), "pulled");
     // `docker run` pulls by itself.
     assert_eq!(lab.docker(3, "run --rm node1:5000/example/echo").ok(), "pulled");

@@ -60,6 +60,13 @@ impl ImageStore {
         progress.send(Progress::message(format!("Digest: {digest}"))).await;
         progress.send(status(&reference, updated)).await;
         let name = reference.familiar();
+        // As in Docker, an image that exists for a single platform is pulled whichever was requested.
+        if let Some(platform) = options.platform.as_deref()
+            && let Ok(image) = self.image_config(&id.to_string())
+            && let Err(mismatch) = crate::check_platform(&name, &image, platform)
+        {
+            progress.send(Progress::message(format!("WARNING: {mismatch}"))).await;
+        }
         self.emit("pull", &name, &id, &reference.familiar_name());
         Ok(id)
     }
