@@ -71,3 +71,4 @@ pub use sandboxes::NetSandboxes;
 pub use skep_cluster::NodeError;
 pub use skep_cluster::ca::RootRequest;
 pub use skep_cluster::message::{LogRequest, RemoteManager, TaskLog};
+pub use state::manager_address;

@@ -34,6 +34,12 @@ pub(crate) struct SavedState {
     pub(crate) managers: Vec<RemoteManager>,
 }
 
+/// Returns the address at which the manager with this folder is known to other hosts, also while no daemon runs.
+pub fn manager_address(swarm_dir: &Path) -> Option<IpAddr> {
+    let state = StateFiles::new(swarm_dir).load().ok()??;
+    state.raft_id.map(|_| state.advertise.ip())
+}
+
 impl SavedState {
     /// Sets a new address of this host, also in the list of managers: a lone manager has no other one to learn it from.
     pub(crate) fn move_to(&mut self, address: SocketAddr) {

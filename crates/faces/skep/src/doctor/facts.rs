@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ pub(super) struct Facts {
     pub(super) bridge_mtu: u32,
     /// Programs that use the ports of a swarm.
     pub(super) ports: Vec<Port>,
+    /// The address that this manager advertises, if the host no longer has it.
+    pub(super) lost_address: Option<Ipv4Addr>,
     pub(super) year: i32,
     pub(super) clock_synchronized: bool,
     pub(super) name_servers: Vec<String>,
@@ -126,6 +129,7 @@ impl Facts {
             uplink: parse::default_link(&read("/proc/net/route")).and_then(|link| Some((link.clone(), mtu(&link)?))),
             bridge_mtu: mtu("docker0").or(u32::try_from(config.mtu).ok()).unwrap_or(DOCKER0_MTU),
             ports: ports(&processes),
+            lost_address: lost_address(data_root),
             year: now.to_zoned(jiff::tz::TimeZone::UTC).year().into(),
             clock_synchronized: super::sys::clock_is_synchronized(),
             name_servers_are_local: config.dns.is_empty() && resolv.iter().all(|server| parse::is_loopback(server)),
@@ -135,6 +139,13 @@ impl Facts {
             node_certificate_seconds: certificate_dates(data_root).map(|dates| dates.map(|it| it - now.as_second())),
         }
     }
+}
+
+fn lost_address(data_root: &Path) -> Option<Ipv4Addr> {
+    let IpAddr::V4(advertised) = skep_node::manager_address(&data_root.join("swarm"))? else { return None };
+    let interfaces = nix::ifaddrs::getifaddrs().ok()?;
+    let own = Vec::from_iter(interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip())));
+    skep_provision::network::is_lost(advertised, &own).then_some(advertised)
 }
 
 fn with_age(crash: Crash) -> (Crash, Duration) {

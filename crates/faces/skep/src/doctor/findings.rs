@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use skep_engine::apparmor::{DEFAULT_PROFILE, Support};
+use skep_model::crash::Crash;
 use skep_model::doctor::Feature;
 
 use super::configuration::Configuration;
@@ -61,7 +62,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let before = [configuration, kernel, network, overlay, cgroup, apparmor, disk, drbd, engine, forwarding];
     let after = [subnets, mtu, ports, clock, names, certificates, crashes];
     let before = before.iter().map(|check| check(facts)).chain(firewall(facts));
-    before.chain(after.iter().map(|check| check(facts))).collect()
+    before.chain(after.iter().map(|check| check(facts))).chain(address(facts)).collect()
 }
 
 fn configuration(facts: &Facts) -> Finding {
@@ -94,6 +95,14 @@ fn firewall(facts: &Facts) -> Vec<Finding> {
         Some(rules) if rules.is_empty() => vec![ok(CHECK, "lets containers through")],
         Some(rules) => rules.iter().map(|rule| fails(CHECK, &rule.says, &rule.advice)).collect(),
     }
+}
+
+fn address(facts: &Facts) -> Option<Finding> {
+    let says = format!(
+        "this manager advertises {}, which the host does not have: unless a router forwards it, no host can join",
+        facts.lost_address?
+    );
+    Some(warning("address", says, "if it is the only node, `skep setup` from your laptop gives it a new one"))
 }
 
 fn subnets(facts: &Facts) -> Finding {
@@ -354,13 +363,20 @@ fn certificates(facts: &Facts) -> Finding {
 fn crashes(facts: &Facts) -> Finding {
     const CHECK: &str = "crashes";
     let recent = Vec::from_iter(facts.crashes.iter().filter(|(_, age)| *age < RECENT_CRASH));
-    let fresh_fault = recent.iter().rfind(|(crash, age)| crash.signal.is_some() && *age < FRESH_CRASH);
-    let Some((crash, age)) = fresh_fault.or(recent.last()) else {
+    let Some((newest, age)) = recent.last() else {
         return ok(CHECK, "none of skep's processes has died in the last week since the boot");
     };
-    let others = if recent.len() > 1 { format!("; {} crashes in all", recent.len()) } else { String::new() };
-    let says = format!("{crash} {} ago{others}", skep_model::time::in_words(*age));
-    if fresh_fault.is_some() { fails(CHECK, says, crash.advice()) } else { warning(CHECK, says, crash.advice()) }
+    let ago = |crash: &Crash, age: &Duration| format!("{crash} {} ago", skep_model::time::in_words(*age));
+    let (mut says, mut advice) = (ago(newest, age), newest.advice().to_owned());
+    let fresh_fault = recent.iter().rfind(|(crash, age)| crash.signal.is_some() && *age < FRESH_CRASH);
+    if let Some((fault, age)) = fresh_fault.filter(|(fault, _)| fault != newest) {
+        says += &format!(", and {}", ago(fault, age));
+        advice += &format!("; {}", fault.advice());
+    }
+    if recent.len() > 1 {
+        says += &format!("; {} crashes in all", recent.len());
+    }
+    if fresh_fault.is_some() { fails(CHECK, says, advice) } else { warning(CHECK, says, advice) }
 }
 
 pub(super) fn worst(findings: &[Finding]) -> State {
@@ -460,13 +476,21 @@ mod tests {
     #[test]
     fn a_fresh_fault_fails_and_other_recent_crashes_warn() {
         let crash = |signal, hours| {
-            let crash = skep_model::crash::Crash { process: "proxy".into(), signal, at: skep_model::Timestamp::ZERO };
+            let crash = Crash { process: "proxy".into(), signal, at: skep_model::Timestamp::ZERO };
             (crash, Duration::from_hours(hours))
         };
         assert_eq!(only(|f| f.crashes = vec![crash(Some(11), 0), crash(None, 0)]), ("crashes", State::Fails));
         assert_eq!(only(|f| f.crashes = vec![crash(Some(11), 2)]), ("crashes", State::Warning));
         assert_eq!(only(|f| f.crashes = vec![crash(None, 0)]), ("crashes", State::Warning));
         assert_eq!(examined(|f| f.crashes = vec![crash(Some(11), 200)]), []);
+        let both = examined(|f| f.crashes = vec![crash(Some(11), 0), crash(None, 0)]).remove(0);
+        assert!(both.says.starts_with("skep's proxy process was killed") && both.says.contains("SIGSEGV"), "{both:?}");
+        assert!(both.advice.contains("whether memory ran out"), "{both:?}");
+    }
+
+    #[test]
+    fn a_manager_that_has_lost_its_address_is_warned() {
+        assert_eq!(only(|f| f.lost_address = Some([10, 0, 0, 4].into())), ("address", State::Warning));
     }
 
     #[test]

@@ -39,13 +39,12 @@ fn print(findings: &[Finding]) -> std::io::Result<()> {
     }
     table.flush()?;
     let count = |state: State| findings.iter().filter(|finding| finding.state == state).count();
-    println!();
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    println!("\nThese checks are of this machine, {}. For a swarm, add --swarm.", host.display());
     match (count(State::Fails), count(State::Warning)) {
         (0, 0) => println!("No problems found."),
         (0, warnings) => println!("No check failed. Warnings: {warnings}."),
-        (failures, _) => {
-            println!("{failures} of {} checks failed: features that depend on them will not work.", findings.len());
-        }
+        (failures, _) => println!("{failures} of {} checks failed.", findings.len()),
     }
     Ok(())
 }
