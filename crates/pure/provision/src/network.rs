@@ -45,15 +45,29 @@ pub fn ports(data_path: u16) -> [Port; 5] {
     [Port::Tcp(2377), Port::Tcp(7946), Port::Udp(7946), Port::Udp(data_path), Port::Udp(data_path.saturating_add(1))]
 }
 
+/// Whether a host with these addresses has lost the one that it advertises. A host without a public address of its own
+/// may advertise that of its provider's NAT.
+pub fn is_lost(advertised: Ipv4Addr, own: &[Ipv4Addr]) -> bool {
+    let may_be_translated = is_public(advertised) && !own.iter().any(|address| is_public(*address));
+    !own.contains(&advertised) && !may_be_translated
+}
+
 /// Returns the choices to try, best first. Each has an address for every host.
 ///
-/// Members keep theirs. Only the manager of a swarm with no other node (`is_alone`) gets another: as the last resort,
-/// or to be in `subnet`.
+/// Members keep theirs. Only the manager of a swarm with no other node (`is_alone`) gets another: if it has lost its
+/// own, to be in `subnet`, or as the last resort.
 pub fn choices(hosts: &[&Facts], subnet: Option<Ipv4Net>, is_alone: bool) -> Vec<Vec<Ipv4Addr>> {
     let mut choices = choices_keeping(hosts, subnet, |host| host.member.as_ref()?.address);
     if is_alone {
         choices.extend(choices_keeping(hosts, subnet, |_| None));
-        choices.sort_by_key(|choice| subnet.is_some_and(|subnet| !choice.iter().all(|own| subnet.contains(own))));
+        let has_lost = |(host, address): (&&Facts, &Ipv4Addr)| {
+            let is_named = named_address(host) == Some(*address);
+            host.member.is_some() && !is_named && is_lost(*address, &host.addresses)
+        };
+        choices.sort_by_key(|choice| {
+            let is_outside = subnet.is_some_and(|subnet| !choice.iter().all(|own| subnet.contains(own)));
+            (is_outside, hosts.iter().zip(choice).any(has_lost))
+        });
     }
     let mut seen = BTreeSet::new();
     choices.retain(|choice| BTreeSet::from_iter(choice).len() == hosts.len() && seen.insert(choice.clone()));
@@ -82,12 +96,16 @@ fn choices_keeping(
     }));
     choices.extend(choose(&|host| {
         // Behind a provider's NAT the host does not know its public address.
-        let named = host.destination.rsplit('@').next().and_then(|name| name.split(':').next()?.parse().ok());
-        let addresses = host.addresses.iter().copied().chain(named);
+        let addresses = host.addresses.iter().copied().chain(named_address(host));
         addresses.min_by_key(|address| (!is_public(*address), host.doubtful.contains(address)))
     }));
     choices.sort_by_key(|choice| choice.iter().any(|address| is_public(*address) != is_public(choice[0])));
     choices
+}
+
+/// The address by which the user has named the host, if it was no name.
+fn named_address(host: &Facts) -> Option<Ipv4Addr> {
+    host.destination.rsplit('@').next()?.split(':').next()?.parse().ok()
 }
 
 /// Ports of a host at which the packets of another have not arrived.
@@ -238,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_manager_that_is_alone_gets_another_address_and_only_as_the_last_resort() {
+    fn only_a_manager_that_is_alone_gives_up_an_address_of_its_own_and_only_as_the_last_resort() {
         let mut first = probed("203.0.113.1 eth0, 10.19.0.5 eth0, 10.114.0.2 eth1");
         let second = probed("203.0.113.2 eth0, 10.19.0.6 eth0, 10.114.0.3 eth1");
         let (swarm_id, node_id, address) = (String::new(), String::new(), Some([10, 19, 0, 5].into()));
@@ -253,6 +271,21 @@ mod tests {
         assert_eq!(of_first(&[&first, &second], "", true), ["10.19.0.5", "10.114.0.2", "203.0.113.1"]);
         assert_eq!(of_first(&[&first], "", true)[0], "10.19.0.5");
         assert_eq!(of_first(&[&first], "10.114.0.0/20", true)[0], "10.114.0.2");
+    }
+
+    #[test]
+    fn a_manager_that_is_alone_gives_up_an_address_that_its_host_has_lost() {
+        for (own, advertised, chosen) in [
+            ("10.0.0.9 eth0", "10.0.0.4", "10.0.0.9"),
+            ("203.0.113.9 eth0", "203.0.113.4", "203.0.113.9"),
+            // A provider's NAT.
+            ("10.0.0.9 eth0", "203.0.113.4", "203.0.113.4"),
+        ] {
+            let mut host = probed(own);
+            let (swarm_id, node_id, address) = (String::new(), String::new(), advertised.parse().ok());
+            host.member = Some(crate::host::Member { swarm_id, node_id, is_manager: true, address });
+            assert_eq!(choices(&[&host], None, true)[0][0].to_string(), chosen, "{own} as {advertised}");
+        }
     }
 
     #[test]

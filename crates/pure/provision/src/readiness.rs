@@ -178,9 +178,9 @@ impl Readiness {
         let (host, Some((name, lookup))) = (&host.destination, &trial.lookup) else { return };
         match lookup {
             Lookup::Found => {}
-            Lookup::NoNameServer => {
-                self.untried.push(format!("{host}: it has no name server, so it pulls no image from {name}"));
-            }
+            Lookup::NoNameServer => self.faults.push(format!(
+                "{host}: it has no name server, so it pulls no image from {name}. Name one in /etc/resolv.conf there"
+            )),
             Lookup::DaemonFails => self.faults.push(format!(
                 "{host}: its daemon does not find the name {name}, so pulls fail. Check /etc/resolv.conf there, and \
                  that it may send to port 53"
@@ -197,7 +197,8 @@ impl Readiness {
         if !self.faults.is_empty() {
             format!(
                 "The swarm {swarm} runs, but not everything gets through:\n  {}\nMend that, and run the same command \
-                 to check again. If it is meant so, as behind a load balancer, go on with `skep deploy`.",
+                 to check again. If it is meant so, as behind a load balancer or without the internet, go on with \
+                 `skep deploy`.",
                 self.faults.join("\n  ")
             )
         } else if self.open.is_empty() {

@@ -1,6 +1,9 @@
 //! Lab hosts that have only sshd, and a laptop that has only the client. SSH knows the hosts as `server1` and so on.
 
+use std::net::UdpSocket;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, Ran, client_binary, skep_binary};
@@ -59,4 +62,33 @@ pub(super) fn interrupt(shell: &Shell, command: &str, text: &str) {
     });
     client.kill().and_then(|()| client.wait()).expect("the client ends");
     assert!(was_printed, "`{command}` has not printed {text:?}");
+}
+
+/// Gives the servers a name server on this machine. It knows every name, until it is told to know none.
+pub(super) fn name_server(shell: &Shell) -> Arc<AtomicBool> {
+    const NO_SUCH_NAME: u8 = 3;
+    const TYPE_A: [u8; 4] = [0, 1, 0, 1];
+    let address = shell.lab.machine_address();
+    let socket = UdpSocket::bind((address.as_str(), 53)).expect("port 53 is free in the lab's network");
+    for host in 1..=shell.lab.size() {
+        on(shell, host, &format!("echo nameserver {address} >/etc/resolv.conf"));
+    }
+    let knows_names = Arc::new(AtomicBool::new(true));
+    let knows = knows_names.clone();
+    std::thread::spawn(move || {
+        let mut query = [0; 512];
+        while let Ok((length @ 12.., client)) = socket.recv_from(&mut query) {
+            let mut reply = query[..length].to_vec();
+            reply[2..4].copy_from_slice(&[0x81, 0x80]);
+            if !knows.load(Ordering::SeqCst) {
+                reply[3] |= NO_SUCH_NAME;
+            } else if reply.ends_with(&TYPE_A) {
+                // The reply has one record: the name is at 127.0.0.1, with a TTL of 0.
+                reply[7] = 1;
+                reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 0, 0, 1]);
+            }
+            let _ = socket.send_to(&reply, client);
+        }
+    });
+    knows_names
 }

@@ -8,7 +8,7 @@ use skep_e2e::database::image;
 use skep_e2e::shell::Shell;
 use skep_e2e::targets::{ACCESS_KEY, S3_PORT, SECRET_KEY, bucket_commands, seaweed_script};
 
-use super::bare::{ON_LAPTOP, servers};
+use super::bare::{ON_LAPTOP, name_server, servers};
 use crate::deploy::project::has;
 use crate::operations::setup::Inbox;
 
@@ -106,6 +106,7 @@ fn follow(shell: &Shell, commands: &str) -> String {
 #[test]
 fn the_commands_of_the_readme_work() {
     let Some(shell) = servers(3) else { return };
+    name_server(&shell);
     let shown = follow(&shell, &format!("mkdir shop; cd shop\n{}{}", compose_file(), script(README)));
     has(&shown, &["The swarm production is ready", "https://shop.test", "ready to accept connections", "shop_data"]);
 }

@@ -1,13 +1,11 @@
 //! `skep setup`.
 
-use std::net::UdpSocket;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, SOON, eventually};
 
-use super::bare::{boot, interrupt, laptop, on, servers};
+use super::bare::{boot, interrupt, laptop, name_server, on, servers};
 use crate::deploy::project::{Project, has};
 
 #[test]
@@ -93,33 +91,6 @@ fn restart_after(shell: &Shell, script: &str) {
     eventually(LATER, "the manager is back", || shell.lab.on(1, &["skep", "node", "ls"]).stdout.contains("leader"));
 }
 
-/// Gives the first server a name server on this machine. It knows every name, until it is told to know none.
-fn name_server(shell: &Shell) -> Arc<AtomicBool> {
-    const NO_SUCH_NAME: u8 = 3;
-    const TYPE_A: [u8; 4] = [0, 1, 0, 1];
-    let address = shell.lab.machine_address();
-    let socket = UdpSocket::bind((address.as_str(), 53)).expect("port 53 is free in the lab's network");
-    on(shell, 1, &format!("echo nameserver {address} >/etc/resolv.conf"));
-    let knows_names = Arc::new(AtomicBool::new(true));
-    let knows = knows_names.clone();
-    std::thread::spawn(move || {
-        let mut query = [0; 512];
-        while let Ok((length @ 12.., client)) = socket.recv_from(&mut query) {
-            let mut reply = query[..length].to_vec();
-            reply[2..4].copy_from_slice(&[0x81, 0x80]);
-            if !knows.load(Ordering::SeqCst) {
-                reply[3] |= NO_SUCH_NAME;
-            } else if reply.ends_with(&TYPE_A) {
-                // The reply has one record: the name is at 127.0.0.1, with a TTL of 0.
-                reply[7] = 1;
-                reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 0, 0, 1]);
-            }
-            let _ = socket.send_to(&reply, client);
-        }
-    });
-    knows_names
-}
-
 #[test]
 fn a_swarm_is_ready_only_when_visitors_get_in_and_names_are_found() {
     let Some(shell) = servers(1) else { return };
@@ -158,6 +129,7 @@ fn a_swarm_is_ready_only_when_visitors_get_in_and_names_are_found() {
 #[test]
 fn a_lone_manager_gets_another_address_when_the_next_host_cannot_reach_it() {
     let Some(shell) = servers(2) else { return };
+    name_server(&shell);
     // Only the first server has this address, and packets to it do not leave the lab.
     on(&shell, 1, "ip address add 10.19.0.5/32 dev eth0");
     for host in [1, 2] {
@@ -169,7 +141,9 @@ fn a_lone_manager_gets_another_address_when_the_next_host_cannot_reach_it() {
     let tasks = shop.tasks("web");
     restart_after(&shell, "ip address delete 10.19.0.5/32 dev eth0");
 
+    has(&on(&shell, 1, "skep doctor || true"), &["advertises 10.19.0.5"]);
     let plan = format!("change its address from 10.19.0.5 to {}", shell.lab.address(1));
+    has(&laptop(&shell, "skep setup --dry-run root@server1").ok(), &[&plan]);
     has(&laptop(&shell, "skep setup -y root@server1 root@server2").ok(), &[&plan, "is ready"]);
     shell.soon("get -H 'Host: shop.test' $NODE2", "Hostname");
     assert_eq!(shop.tasks("web"), tasks);

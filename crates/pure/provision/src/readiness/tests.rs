@@ -40,12 +40,9 @@ fn assert_faults(change: impl FnOnce(&mut Trial), parts: &[&str]) {
 }
 
 #[test]
-fn a_swarm_that_visitors_reach_is_ready_also_on_a_private_network_without_names() {
+fn a_swarm_that_visitors_reach_is_ready_also_on_a_private_network() {
     assert!(concluded(|_| {}).starts_with("The swarm x is ready"));
-    let private = |trial: &mut Trial| {
-        (trial.address, trial.rules) = (Some([10, 0, 0, 1].into()), rule());
-        trial.lookup = Some(("hub".into(), Lookup::NoNameServer));
-    };
+    let private = |trial: &mut Trial| (trial.address, trial.rules) = (Some([10, 0, 0, 1].into()), rule());
     assert!(concluded(private).starts_with("The swarm x is ready"));
 }
 
@@ -74,6 +71,7 @@ fn a_containers_own_connections_are_not_taken_for_the_laptops() {
 
 #[test]
 fn a_name_must_be_found_by_the_daemon_and_by_a_container() {
+    assert_faults(|trial| trial.lookup = Some(("hub".into(), Lookup::NoNameServer)), &["has no name server"]);
     assert_faults(|trial| trial.lookup = Some(("hub".into(), Lookup::DaemonFails)), &["does not find the name hub"]);
     assert_faults(|trial| trial.lookup = Some(("hub".into(), Lookup::ContainerFails("no".into()))), &["a container"]);
 }
