@@ -149,7 +149,7 @@ impl Api {
     }
 
     async fn report_crashes(&self) {
-        // A sign-in that has failed is not repeated for this.
+        // Over SSH, only the shared connection is used: a new one could prompt for a password again.
         let is_signed_in = !self.client.host.starts_with("ssh://")
             || self.ssh_folder.as_ref().is_some_and(|folder| folder.path().join("ssh").exists());
         if !self.losses.is_unexplained() || !is_signed_in {

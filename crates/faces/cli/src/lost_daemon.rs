@@ -11,7 +11,8 @@ use hyper::StatusCode;
 use skep_model::crash::CrashReport;
 use skep_os::locked;
 
-/// Time limit for the question. It covers the start of the next daemon, for which the host's socket waits.
+/// Time limit for `GET /skep/crashes`. It includes the daemon's restart, during which systemd's socket holds the
+/// connection.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]

@@ -91,7 +91,7 @@ impl Client {
             Some(pool) if self.host.starts_with("ssh://") => pool.await_turn().await,
             _ => None,
         };
-        // A token leads to the dashboard's port, which may be behind a CDN.
+        // Requests with a token go to the dashboard's port. A CDN in front of it passes no upgrade but WebSocket.
         let needs_websocket = request.headers().contains_key(AUTHORIZATION)
             && request.headers().get(UPGRADE).is_some_and(|protocol| protocol != "websocket");
         if needs_websocket && let Some(mut inner) = self.connect_in_websocket(request.headers()).await? {

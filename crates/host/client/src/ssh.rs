@@ -36,7 +36,8 @@ fn arguments(address: &str) -> Vec<String> {
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let socket = if path.is_empty() { String::new() } else { format!(" -H 'unix:///{}'", path.replace('\'', r"'\''")) };
     let mut arguments = ssh_destination(host);
-    // The choice comes first: a second relay that began in the middle of a stream would wait for ever.
+    // The relay is chosen before it reads any input. With `skep || docker`, docker would start in the middle of the
+    // stream after a crash of skep, and hang.
     let skep = format!("skep dial-stdio --help >/dev/null && exec skep dial-stdio{socket}");
     arguments.push(format!("{skep}; exec docker{socket} system dial-stdio"));
     arguments

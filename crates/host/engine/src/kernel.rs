@@ -14,7 +14,8 @@ pub fn check() -> Result<()> {
     }
 }
 
-/// Makes one to find out. A kernel may lack them, and a sysctl or the runtime around this daemon may forbid them.
+/// Tries to create a time namespace. The kernel may lack them, and a sysctl or the runtime around this daemon may
+/// forbid them.
 pub(crate) fn has_time_namespaces() -> bool {
     let flags = nix::sched::CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
     skep_os::on_own_thread("time-probe", || nix::sched::unshare(flags).is_ok()).unwrap_or(false)

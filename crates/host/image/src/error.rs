@@ -104,7 +104,8 @@ impl ImageError {
         matches!(self, Self::Registry(_) | Self::Unreachable(_) | Self::Unavailable(_))
     }
 
-    /// Whether the registry has turned the caller away, so that another login may succeed. Some hide a repository.
+    /// Whether another login may succeed. Some registries answer "not found" for a repository that the login may not
+    /// read.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Unauthorized(_) | Self::NotFound(_))
     }

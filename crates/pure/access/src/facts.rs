@@ -106,7 +106,7 @@ pub struct NameQuery {
     /// The name that a client wrote. With a digest, only the digest's origin is asked for.
     pub image: String,
     pub credentials: Option<SecretBytes>,
-    /// It is tried if the registry refuses `credentials`, which may be as old as the service.
+    /// The swarm's stored login. It is tried if the registry refuses `credentials`, which may have expired.
     pub stored_login: Option<SecretBytes>,
     /// The service has a pin already, so a node that does not answer is no reason to do without one.
     pub is_pinned: bool,

@@ -75,8 +75,8 @@ impl History {
         }
     }
 
-    /// Whether the months may move on to this time. After a jump they rest for [`DOUBT`], so that a wrong clock does
-    /// not empty them.
+    /// True if the 30-day rings may advance to `now`. After a jump of the clock they take no samples for [`DOUBT`], so
+    /// that a wrong clock does not empty them.
     fn trusts(&mut self, now: u64) -> bool {
         if self.last_sample.is_none_or(|last| now.abs_diff(last) <= LONGEST_USUAL_GAP) {
             self.doubted_since = None;

@@ -16,7 +16,8 @@ use crate::settings::{Challenge, DEFAULT, Resolver};
 /// Top-level domains for which no public authority issues certificates.
 const PRIVATE_DOMAINS: [&str; 8] = ["localhost", "local", "test", "example", "invalid", "internal", "lan", "arpa"];
 const SHORT_LIFETIME: Duration = Duration::from_hours(10 * 24);
-/// A third of the usual lifetime of the swarm's own certificates. One that [bridges](dates) lasts much longer.
+/// The swarm renews its own certificates this long before their end. A share of the lifetime would be too early for the
+/// long ones that [`dates`] gives after a wrong clock.
 const OWN_RESERVE: Duration = Duration::from_hours(10 * 24);
 const OWN_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// The swarm's own certificates begin this long before they were made, because clients' clocks may be behind.

@@ -48,8 +48,8 @@ pub enum Challenge {
 impl Challenge {
     /// Returns the challenges that [`Self::Either`] tries in one attempt, after so many have failed in a row.
     ///
-    /// Let's Encrypt allows five failed validations of a name in an hour, and one a day in the long run. So while
-    /// attempts follow quickly, and once they are daily, they take turns.
+    /// Let's Encrypt allows five failed validations of a name in an hour, and one a day in the long run. So only the
+    /// first attempt and those that are hours apart try both challenges; the others alternate.
     pub fn turns(failures: u32) -> &'static [Self] {
         match failures {
             0 | 4..=6 => &[Self::TlsAlpn, Self::Http],

@@ -321,8 +321,8 @@ pub enum Question {
     InUse(Vec<(String, Vec<String>)>),
     /// To a manager: asks for the logins with which the caller may pull an image that it needs.
     Logins(String),
-    /// Asks for the manifests and config of the image `NAME@DIGEST`, which may be private. Only a manager need not
-    /// know its id.
+    /// Asks for the manifests and config of the image `NAME@DIGEST`, which may be private. A worker must send the
+    /// image's id to get an answer; a manager may omit it.
     Proof { image: String, id: Option<String> },
 }
 

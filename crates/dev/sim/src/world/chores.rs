@@ -101,8 +101,8 @@ impl World {
         }
     }
 
-    /// Ends the time of the spent copies that the leader would have seen end, if a day had really passed. To the leader
-    /// it is a jump of the clock, which removes nothing.
+    /// Marks the spent copies whose time is over for removal. A simulated day is a jump of the clock, after which the
+    /// leader itself would keep them for another day.
     pub(crate) fn end_time_of_spent_copies(&mut self, host: HostId) {
         let Some(term) = self.leader(host).map(|leader| leader.term) else { return };
         let (view, clock) = (self.log.view(host), self.hosts[host.0].clock(self.now));

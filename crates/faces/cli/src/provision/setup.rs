@@ -176,7 +176,7 @@ impl Setup {
         }
         for missed in missed {
             let host = &hosts[missed.host];
-            // A firewall that the setup opens has not counted.
+            // With ufw or firewalld, the packets were captured before the host's rules, so those are not the cause.
             let rules = match host.facts.firewall {
                 Some(_) => None,
                 None => {

@@ -1,8 +1,8 @@
 //! `docker top`: lists processes as `ps` does with the same options. dockerd runs the host's `ps`, which a host need
 //! not have.
 //!
-//! A command's arguments appear only in the last column. Whoever hides them from a caller relies on that, also a
-//! manager of an earlier release. dockerd cuts every other column at its first space, too.
+//! A command's arguments appear only in the last column. The server redacts only that column, also on managers of
+//! earlier releases. dockerd cuts every other column at its first space, too.
 
 mod columns;
 mod options;

@@ -162,7 +162,7 @@ async fn an_archive_with_both_images_keeps_the_parent_of_a_commit() {
     }
 }
 
-/// A pull of a newer image leaves the old one so.
+/// Pulling a newer image for a tag leaves the old image with only its digest.
 #[tokio::test]
 async fn an_image_with_only_a_digest_dangles_and_is_pruned() {
     let fixture = Fixture::new().await;

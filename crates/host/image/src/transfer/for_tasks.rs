@@ -14,8 +14,8 @@ use crate::types::PullOptions;
 use crate::{ImageError, ImageStore, Result};
 
 impl ImageStore {
-    /// Pulls with each login in turn, and at last with none: an expired login must not close a public image. If all
-    /// are refused, the error is the one that is not a login's fault, or else that of the first.
+    /// Tries each login and then none, so that an expired login does not block a public image. If all are refused,
+    /// returns the last error that does not blame a login, or else the first error.
     #[boxed]
     pub async fn pull_with_any(&self, image: &str, logins: &[RegistryAuth]) -> Result<ImageId> {
         let registry = parse_reference(image)?.domain;

@@ -63,7 +63,7 @@ pub fn next(view: &View, service: &Service, is_awaited: &dyn Fn(u64) -> bool, no
             times.extend(command.schedule.next_after(*covered_until));
             continue;
         };
-        // This happens after a clock that was behind has reset the schedule.
+        // This due time has had its run, and a clock that was behind has reset the schedule since.
         if stored.runs.iter().any(|(other, run)| other == name && run.due == Some(due)) {
             let mut covered = stored.clone();
             covered.covered_until.insert((*name).to_owned(), due);

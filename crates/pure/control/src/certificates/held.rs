@@ -26,8 +26,8 @@ impl Held<'_> {
         self.validity.issuer.is_some() && self.name == name
     }
 
-    /// Whether it needs a successor because it has not begun. An ACME server has a clock of its own: if its answer has
-    /// not begun either, this host's clock is behind, and more orders would only use up the rate limit.
+    /// True if the certificate is not valid yet and must be replaced. An ACME certificate that was already early when
+    /// it was stored is kept: this host's clock is behind, and more orders would only use up the rate limit.
     pub(super) fn is_misdated(&self, now: Timestamp) -> bool {
         let Some(issuer) = self.validity.issuer.as_deref() else { return false };
         let is_own = [LOCAL_ISSUER, EAST_WEST_ISSUER].contains(&issuer);

@@ -66,7 +66,8 @@ fn follow_home(view: &View, record: &mut Record) {
 /// Has spent copies removed when their time is over, but never while the home's data is out of reach.
 pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
     let (view, now) = (plan.view().clone(), plan.now());
-    // The time that is stored lasts through restarts of the leader.
+    // Corrects deadlines that a wrong clock wrote, or that passed unseen. They are stored, so a restart of the leader
+    // does not begin the wait again.
     for until in record.status.spent.iter_mut().filter_map(|copy| copy.kept_until.as_mut()) {
         if until.is_ahead_of(now.plus(SPENT_KEPT)) {
             *until = now.plus(SPENT_KEPT);

@@ -42,7 +42,8 @@ pub(super) fn choose(survey: &Survey, host: &HostSurvey, own: &mut HostPlan, rem
     let mut staying = Vec::new();
     for image in &host.images {
         let (tags, mut digests) = (names_in(image, "RepoTags"), names_in(image, "RepoDigests"));
-        // That store gives a digest to every image. With it, skep would take a local build for a registry's.
+        // containerd's store gives local builds a digest too. Only the digests that services name are kept, or skep
+        // would take a local build for a registry's image.
         if has_containerds_store(host) && !tags.is_empty() {
             digests.retain(is_named);
         }
