@@ -9,12 +9,11 @@ LINES_PER_DEPENDENCY=400
 
 # Prints each package that the program is made of, and the work of compiling it, in lines.
 work_by_package() {
-    local name folder
+    local name
     as_builder cargo tree --quiet --locked --package skep --edges normal,build --prefix none --format '{p}' |
         sort -u | while read -r name _; do
-        folder=$(compgen -G "crates/*/${name#skep-}/src") || folder=
-        if [[ -n $folder && $name = skep* ]]; then
-            echo "$name $(find "$folder" -name '*.rs' -not -path '*tests*' -exec cat {} + | wc -l)"
+        if [[ $name = skep* ]]; then
+            echo "$name $(find crates/*/"${name#skep-}"/src -name '*.rs' -not -path '*tests*' -exec cat {} + | wc -l)"
         else
             echo "$name $LINES_PER_DEPENDENCY"
         fi
@@ -79,6 +78,14 @@ compile_program() {
     # Labs copy the program, and its symbols are a large part of it.
     export SKEP_BIN=${built%/*}/stripped/skep
     strip_into "$SKEP_BIN" "$built"
+}
+
+# Builds the client without the daemon, as laptops have it, and names it in SKEP_CLIENT_BIN.
+build_client() {
+    local folder=$CARGO_TARGET_DIR/$SKEP_TARGET/debug
+    as_builder cargo build --quiet --locked --workspace --bin skep-remote
+    export SKEP_CLIENT_BIN=$folder/stripped/skep-remote
+    strip_into "$SKEP_CLIENT_BIN" "$folder/skep-remote"
 }
 
 # strip_into COPY PROGRAM: renews a copy without symbols. Labs that run the old copy keep it.

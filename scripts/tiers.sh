@@ -75,9 +75,11 @@ failed_tests=()
 # run_smoke_program FOLDER PROGRAM THREADS [COMMAND…]: runs a program's tests of the tier smoke, through the command if
 # one is given, and counts them. The output of passed tests is not shown.
 run_smoke_program() {
-    local folder=$1 program=$2 threads=$3 crate=${1##*/} names log passed
+    local folder=$1 program=$2 threads=$3 crate=${1##*/} listed names log passed
     shift 3
-    mapfile -t names < <("$program" --list | sed -n 's/: test$//p' | smoke_tests_of "$crate")
+    grep -qE "^$crate( |$)" .config/tiers/smoke || return 0
+    listed=$("$program" --list) || die "$program cannot list its tests"
+    mapfile -t names < <(sed -n 's/: test$//p' <<<"$listed" | smoke_tests_of "$crate")
     [ ${#names[@]} != 0 ] || return 0
     log=$(mktemp)
     printf '%s: %s tests\n' "$crate" ${#names[@]}
