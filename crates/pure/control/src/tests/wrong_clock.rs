@@ -59,6 +59,7 @@ fn a_worker_whose_clock_is_ahead_does_not_shorten_the_delay_of_an_update() {
         replicas(spec, 2);
         spec.update = Some(UpdateConfig { parallelism: 1, delay: MINUTE, ..UpdateConfig::default() });
     });
+    world.settle();
     world.update(&web, |spec| spec.task.container.image = "new".into());
     world.settle();
     let updated = |world: &World| {
