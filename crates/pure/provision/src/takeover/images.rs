@@ -25,6 +25,13 @@ fn means(wanted: &str, name: &str) -> bool {
     }
 }
 
+/// Whether `wanted` is this id of an image, or its beginning.
+fn is_id_of(wanted: &str, id: &str) -> bool {
+    const SHORT_ID: usize = 12;
+    let [wanted, id] = [wanted, id].map(|text| text.trim_start_matches("sha256:"));
+    wanted.len() >= SHORT_ID && id.starts_with(wanted)
+}
+
 fn repository(name: &str) -> Option<String> {
     name.parse::<Reference>().ok().map(|name| name.name())
 }
@@ -74,18 +81,21 @@ pub(super) fn refuse_lost(survey: &Survey, host: &HostSurvey, own: &HostPlan, re
         ));
     }
     for service in &survey.services {
-        let has_lost_it = |container: &Value| {
-            let is_its_task = volumes::runs(container) && volumes::service_of(container) == service["ID"].as_str();
-            let id = text(&container["Image"]);
-            is_its_task && !id.is_empty() && !own.images.contains_key(id)
-        };
+        let is_its_task =
+            |container: &&Value| volumes::runs(container) && volumes::service_of(container) == service["ID"].as_str();
+        let mut images = host.containers.iter().filter(is_its_task).map(|container| text(&container["Image"]));
+        let Some(running) = images.find(|id| !id.is_empty()) else { continue };
+        // The new task looks for the image by the service's name for it, whatever the old one runs.
         let wanted = image_of(service);
-        if host.containers.iter().any(has_lost_it) && !own.images.values().flatten().any(|name| means(wanted, name)) {
-            remarks.refusals.push(format!(
-                "service {} on {hostname}: Docker no longer has the image of its task. Run `docker pull {wanted}` \
-                 there, or update the service",
-                name(service)
-            ));
+        if own.images.iter().any(|(id, names)| is_id_of(wanted, id) || names.iter().any(|name| means(wanted, name))) {
+            continue;
         }
+        let can_be_tagged = own.images.contains_key(running) && !wanted.contains('@');
+        let tag = if can_be_tagged { format!(" or `docker tag {running} {wanted}`") } else { String::new() };
+        remarks.refusals.push(format!(
+            "service {} on {hostname}: Docker no longer has the image {wanted}, so no new task could start. Run \
+             `docker pull {wanted}`{tag} there, or update the service",
+            name(service)
+        ));
     }
 }

@@ -121,6 +121,19 @@ fn a_task_whose_image_is_gone_stops_the_plan_unless_its_name_has_another() {
 }
 
 #[test]
+fn a_task_whose_image_has_lost_its_tag_stops_the_plan_unless_the_service_names_its_id() {
+    let id = "sha256:a5ccab5f4109a5ccab5f4109";
+    let mut survey = swarm(&[0]);
+    survey.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "db:2".into();
+    survey.hosts[0].containers[0]["Image"] = id.into();
+    survey.hosts[0].images.push(json!({ "Id": id, "RepoTags": [] }));
+    let refusals = plan(&survey).remarks.refusals.join("\n");
+    assert!(refusals.contains(&format!("`docker tag {id} db:2`")), "{refusals}");
+    survey.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "a5ccab5f4109".into();
+    assert_eq!(plan(&survey).remarks.refusals, [""; 0]);
+}
+
+#[test]
 fn the_finish_names_a_store_of_containerd_outside_dockerds_data_root() {
     let mut survey = with_images(true, &[]);
     assert_eq!(plan(&survey).hosts[0].how_to_free_room(), ["To free the room on host0, remove /docker/set-aside-*"]);
