@@ -66,12 +66,12 @@ fn binds_of_services_have_the_requested_propagation_and_access() {
         &lab,
         "bind",
         "--mount type=bind,source=/run/share,target=/slave,bind-propagation=rslave --mount type=bind,source=/run/share,target=/private \
-         --mount type=bind,source=/run/share,target=/flat,bind-nonrecursive --stop-grace-period 10ms busybox sleep 1000",
+         --mount type=bind,source=/run/share,target=/flat,bind-recursive=disabled --stop-grace-period 10ms busybox sleep 1000",
     );
     // conformance: works | docker service create --mount bind-propagation
     host("mount -t tmpfs later /run/share/later && touch /run/share/later/y");
     assert_eq!(service.says("ls /slave/later /private/later"), "/private/later:\n\n/slave/later:\ny");
-    // conformance: works | docker service create --mount bind-nonrecursive
+    // conformance: works | docker service create --mount bind-recursive=disabled
     assert_eq!(service.says("ls /slave/inner /flat/inner"), "/flat/inner:\n\n/slave/inner:\nx");
     let bind = |target: &str, options: Value| json!({"Type": "bind", "Source": "/run/share", "Target": target, "BindOptions": options});
     let mounts = service.container_spec("Mounts");
