@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
-use super::Addition;
-
 /// Number of runs without anything new after which the search ends.
 const QUIET_RUNS: usize = 400;
 
@@ -17,8 +15,8 @@ const QUIET_RUNS: usize = 400;
 pub(super) struct Schema<'a> {
     /// `Type.field`, `Enum::Value` or `Enum::Value.field` -> shape of its contents.
     pub(super) shapes: BTreeMap<String, String>,
-    /// Additions that the generated values lack, as if an older program had written them.
-    pub(super) without: &'a [Addition],
+    /// Names of the additions that the generated values lack, as if an older program had written them.
+    pub(super) without: BTreeSet<&'a str>,
     seen: BTreeSet<(&'static str, &'static str)>,
     news: bool,
     dice: usize,
@@ -47,7 +45,7 @@ impl Schema<'_> {
     }
 
     fn is_left_out(&self, name: &str) -> bool {
-        self.without.iter().any(|(addition, _)| *addition == name)
+        self.without.contains(name)
     }
 
     fn pick(&mut self, name: &'static str, variants: &'static [&'static str]) -> &'static str {

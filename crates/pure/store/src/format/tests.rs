@@ -107,9 +107,8 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
 fn shapes_of(format: Format) -> BTreeMap<String, String> {
     let assigned = SENT_TO_NEWER_HOSTS.iter().map(|(name, format)| (*name, Needs::of_all(*format)));
     let additions = ADDITIONS.iter().copied().chain(assigned);
-    let newer: Vec<Addition> = additions.filter(|(_, needs)| needs.managers > format).collect();
     let mut schema = Schema::default();
-    schema.without = &newer;
+    schema.without = additions.filter(|(_, needs)| needs.managers > format).map(|(name, _)| name).collect();
     let check = |needs: Needs| assert!(needs.managers <= format, "a new field is written though it has its default");
     schema.trace(|batch: Batch| check(needed(&batch)));
     schema.trace(|contents: Contents| check(needed(&contents)));
