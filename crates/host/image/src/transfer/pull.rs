@@ -60,7 +60,7 @@ impl ImageStore {
         progress.send(Progress::message(format!("Digest: {digest}"))).await;
         progress.send(status(&reference, updated)).await;
         let name = reference.familiar();
-        // As in Docker, an image that exists for a single platform is pulled whichever was requested.
+        // An image with a single platform is pulled whichever platform was requested, as in Docker.
         if let Some(platform) = options.platform.as_deref()
             && let Ok(image) = self.image_config(&id.to_string())
             && let Err(mismatch) = crate::check_platform(&name, &image, platform)
