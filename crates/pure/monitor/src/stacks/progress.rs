@@ -105,8 +105,9 @@ fn unserved(view: &View, stack: &str) -> (bool, Vec<String>) {
     let (mut is_down, mut notes) = (false, Vec::new());
     for service in view.services_of(stack) {
         let Some(verdict) = view.verdict(&service.id) else { continue };
-        let stayed_down =
-            verdict.outage().is_some() && verdict.release.as_ref().is_some_and(|release| release.was_down);
+        // A deploy waits for the proof only until its deadline.
+        let is_unproven = |release: &ReleaseProof| release.was_down || matches!(release.state, ProofState::Pending(_));
+        let stayed_down = verdict.outage().is_some() && verdict.release.as_ref().is_some_and(is_unproven);
         is_down |= verdict.outage().is_some()
             && matches!(verdict.recovery, Some(ReleaseProof { state: ProofState::Failed { .. }, .. }));
         is_down |= stayed_down && (verdict.has_served || skep_routes::selection::may_have_routes(&service.spec));
