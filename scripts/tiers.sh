@@ -58,7 +58,7 @@ check_lists() {
 
 # build_smoke with-labs|without-labs: builds the tier's test programs. Prints the folder of each one's crate, and its path.
 build_smoke() {
-    local selection=(--lib --test=seeds) crate file
+    local selection=(--lib --test=seeds --test=compose) crate file
     [ "$1" = without-labs ] || selection+=(--test=e2e)
     # With the last two, the dependencies have the features that they have in a build of the whole workspace.
     for crate in crates/pure/* sim e2e; do selection+=("--package=skep-${crate##*/}"); done

@@ -1,5 +1,7 @@
-//! Runs 125 seeds and some that once failed, and checks that a run can be repeated. Split into several tests, which
-//! run in parallel.
+//! Runs 125 seeds, and checks that a run can be repeated. Split into several tests, which run in parallel.
+//!
+//! A seed that has found a fault does not belong here, because its history changes with the simulator. Write its case
+//! as a test of the crate that was wrong.
 
 use std::ops::Range;
 
@@ -39,8 +41,6 @@ seeds! {
     model_80_to_94: Model 80..95;
     model_95_to_109: Model 95..110;
     model_110_to_124: Model 110..125;
-    a_volume_is_sought_on_nodes_that_have_not_reported_since_the_upgrade: Model 575..576;
-    a_removed_writer_is_kept_while_its_home_is_down: Model 670..671;
 }
 
 #[test]

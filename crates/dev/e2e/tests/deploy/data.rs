@@ -157,7 +157,6 @@ fn a_plan_begins_with_what_starts_empty_or_moves() {
     has(&project.deploy(1), &["the new, empty volume shop_one", "--leave-data shop_db_data.1"]);
     has(&project.exits(0, &format!("{DEPLOY} --leave-data shop_db_data.1")), &["stays in the volume shop_db_data.1"]);
     project.inside("db", "touch /data/newer");
-    has(&project.exits(1, "skep stack rollback shop"), &["--leave-data shop_one"]);
     has(&project.exits(2, "skep stack plan -p store"), &["start empty: store_one", "stays in the volume shop_one"]);
 
     for (volume, node) in [("shop_one", "node1"), ("shop_two", "node2")] {
@@ -203,18 +202,6 @@ fn the_data_of_a_deploy_that_failed_is_imported_again_until_a_service_has_used_i
     project.exits(0, "skep stack rm shop");
     has(&project.deploy(0), &["./logs is not sent"]);
     assert_eq!(project.inside("db", "cat /logs/rows"), "task");
-}
-
-#[test]
-fn neither_a_volume_at_another_path_nor_a_tmpfs_hides_data_without_consent() {
-    let Some(shell) = swarm(1, 0) else { return };
-    let project = Project::new(&shell, "shop", &compose(&[("db", "/data")]));
-    project.deploy(0);
-    project.inside("db", "mkdir /data/17; touch /data/17/rows");
-    for (changed, gets) in [("[/data/18]", "the new, empty volume"), ("[/data], tmpfs: [/data/17]", "in memory")] {
-        project.write("compose.yaml", &compose(&[("db", "/data")]).replace("[/data]", changed));
-        has(&project.deploy(1), &[gets, "--leave-data shop_db_data.1"]);
-    }
 }
 
 #[test]

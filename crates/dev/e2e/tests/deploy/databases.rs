@@ -27,7 +27,7 @@ fn write_row(shell: &Shell, task: &str, row: &str) {
 }
 
 #[test]
-fn no_rename_order_or_replica_starts_a_second_database_server_on_a_volume() {
+fn a_renamed_database_starts_only_after_the_old_one_is_removed() {
     let Some(shell) = with_database_image() else { return };
     let mount = format!("volumes: ['one:{FOLDER}']");
     let project = Project::new(&shell, "shop", &compose("db", &mount));
@@ -39,18 +39,6 @@ fn no_rename_order_or_replica_starts_a_second_database_server_on_a_volume() {
     has(&project.exits(1, stack_deploy), &["shop_db runs the same program on the volume shop_one", "--prune"]);
     project.exits(0, &format!("{stack_deploy} --prune"));
     shell.soon(&format!("docker exec shop_postgres.1 ls {FOLDER}"), "orders");
-
-    shell.sh("docker service update --detach --update-order start-first shop_postgres").fails("Use stop-first");
-    shell.sh(&format!("docker service update --detach --mount-rm {FOLDER} shop_postgres")).fails("leave=shop_one");
-    for (deploy, refusal) in
-        [("update_config: { order: start-first }", "Use stop-first"), ("replicas: 2", "several database servers")]
-    {
-        project.write(
-            "compose.yaml",
-            &compose("postgres", &format!("{mount}, pull_policy: never, deploy: {{ {deploy} }}")),
-        );
-        has(&project.deploy(1), &[refusal, "shop_one"]);
-    }
 }
 
 #[test]

@@ -1,6 +1,5 @@
-//! A release proves itself before the old one goes, and a domain has one owner.
-
-use skep_e2e::Following;
+//! A release proves itself before the old one goes, and a domain has one owner. There is one test for each way by which
+//! the leader learns of a fault. The cases are in `sim/tests/compose/releases.rs`.
 
 use super::site::{in_time, swarm, visit};
 use crate::deploy::project::{DEPLOY, Project, has};
@@ -19,12 +18,8 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
     let shop = Project::new(&shell, "shop", SHOP);
     shop.deploy(0);
     let (old, visitors) = (shop.tasks("web"), visit(&shell, "shop.test"));
-    for (change, cause) in
-        [("PORT=3000", "listens on 3000"), ("STATUS=500", "status 500"), ("STATUS=404", "was served before")]
-    {
-        has(&shop.exits(3, &format!("{change} {DEPLOY}")), &[cause]);
-        assert_eq!(shop.tasks("web"), old);
-    }
+    has(&shop.exits(3, &format!("STATUS=500 {DEPLOY}")), &["status 500"]);
+    assert_eq!(shop.tasks("web"), old);
     shop.exits(0, &format!("WORD=new {DEPLOY}"));
     let statuses = visitors.seen();
     assert!(statuses.contains("200") && statuses.lines().all(|status| status == "200"), "{statuses}");
@@ -33,87 +28,16 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
 }
 
 #[test]
-fn a_release_that_mends_a_backend_does_not_fail_for_the_old_errors_of_its_gateway() {
-    // The gateway does not name its backend in a way that skep sees.
-    const GATEWAY: &str = r#"
-services:
-  web:
-    image: site
-    environment: {BEFORE: "timeout 2 wget -qO /dev/null hidden:8080 || STATUS=500"}
-    labels: {skep.http: "http://shop.test", skep.update-deadline: 25s}
-  app:
-    image: site
-    stop_signal: KILL
-    command: sh -c 'sleep $DELAY; exec httpd -f -h /www -p 8080'
-    networks: {default: {aliases: [hidden]}}
-"#;
-    let Some(shell) = swarm(1, 0) else { return };
-    let shop = Project::new(&shell, "shop", GATEWAY);
-    shop.exits(4, &format!("DELAY=1d {DEPLOY}"));
-    shop.exits(0, &format!("DELAY=2 {DEPLOY}"));
-}
-
-#[test]
-fn a_wrong_label_is_rolled_back_too() {
+fn a_release_whose_visitors_get_errors_on_an_unchecked_page_is_rolled_back() {
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Project::new(&shell, "shop", SHOP);
     shop.deploy(0);
-    for (label, cause) in
-        [("skep.http.port: 81", "Nothing listens on 81"), ("skep.http.middlewares: absent", "no middleware")]
-    {
-        shop.write("compose.yaml", &SHOP.replace("skep.http:", &format!("{label}, skep.http:")));
-        has(&shop.deploy(3), &[cause]);
-        in_time(&shell, "get shop.test", "hello");
-    }
-}
-
-#[test]
-fn a_release_that_fails_a_rare_visitor_is_rolled_back_at_each_try() {
-    is_rolled_back_at_each_try("get shop.test/cgi-bin/cart || true; sleep 3");
-}
-
-#[test]
-fn a_release_that_fails_every_second_request_is_rolled_back_at_each_try() {
-    is_rolled_back_at_each_try("for page in '' cgi-bin/cart; do get shop.test/$page || true; sleep 1.2; done");
-}
-
-fn is_rolled_back_at_each_try(requests: &str) {
-    let Some(shell) = swarm(1, 0) else { return };
-    let shop = Project::new(&shell, "shop", SHOP);
-    shop.deploy(0);
-    // So few requests bring no verdict within the monitor period.
-    let _visitor = Following::start(shell.script(&format!("while :; do {requests}; done")));
-    for _ in 0..3 {
-        has(
-            &shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s"),
-            &["before the deploy"],
-        );
-    }
-}
-
-#[test]
-fn a_backend_replaces_its_old_task_only_when_it_listens() {
-    const GATEWAY: &str = r#"
-services:
-  web:
-    image: site
-    depends_on: [app]
-    environment: {BEFORE: "timeout 2 wget -qO /dev/null app:8080 || STATUS=502"}
-    labels: {skep.http: "http://shop.test"}
-  app: {image: site, command: "sh -c 'sleep ${DELAY:-0}; exec httpd -f -h /www -p 8080'"}
-"#;
-    let Some(shell) = swarm(1, 0) else { return };
-    let shop = Project::new(&shell, "shop", GATEWAY);
-    shop.deploy(0);
-    let visitors = visit(&shell, "shop.test");
-    shop.exits(0, "DELAY=10 skep deploy");
-    let statuses = visitors.seen();
-    assert!(statuses.contains("200") && !statuses.contains("502"), "{statuses}");
-
-    // The gateway may fail while a backend that had to stop first is starting.
-    shop.edit("compose.yaml", "app: {", "app: {deploy: {update_config: {order: stop-first}}, ");
-    drop(visitors);
-    shop.exits(0, "DELAY=20 skep deploy");
+    let _visitors = visit(&shell, "shop.test/cgi-bin/cart");
+    has(
+        &shop.exits(3, "BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s"),
+        &["before the deploy"],
+    );
+    shell.soon("get shop.test/cgi-bin/cart", "hello");
 }
 
 #[test]
@@ -188,42 +112,4 @@ fn a_published_port_gets_a_request_if_the_label_names_a_path() {
     let shop = Project::new(&shell, "shop", file);
     shop.deploy(0);
     has(&shop.exits(3, &format!("STATUS=500 {DEPLOY}")), &["status 500"]);
-}
-
-#[test]
-fn a_site_whose_visitors_get_errors_stays_red_until_a_deploy_ends_them() {
-    let Some(shell) = swarm(1, 0) else { return };
-    let shop = Project::new(&shell, "shop", SHOP);
-    let broken = format!("BEFORE='test $REQUEST_URI = / || STATUS=500' {DEPLOY}");
-    shop.exits(0, &broken);
-    let _visitors = visit(&shell, "shop.test/cgi-bin/cart");
-    in_time(&shell, "skep stack ls 2>&1", "Visitors get errors");
-    shop.write("compose.yaml", &format!("{SHOP}  other: {{image: site}}\n"));
-    shop.exits(4, &broken);
-    shop.exits(4, &format!("WORD=other {broken}"));
-    let checks = shell.sh("skep timeline --kind check").ok();
-    assert!(!checks.contains("again"), "{checks}");
-    shop.deploy(0);
-    shell.says("skep stack ls", "running");
-}
-
-#[test]
-fn a_mistyped_target_of_a_second_port_is_rolled_back() {
-    let Some(shell) = swarm(1, 0) else { return };
-    let file = "services: {web: {image: site, command: sh -c 'httpd -p 8080; httpd -f -p 9090',
-    ports: ['8095:8080', '8096:${TARGET:-9090}', '8097:9229']}}";
-    let shop = Project::new(&shell, "shop", file);
-    shop.deploy(0);
-    has(&shop.exits(3, &format!("TARGET=9091 {DEPLOY}")), &["Nothing listens on 9091 "]);
-}
-
-#[test]
-fn a_rollback_ends_only_when_the_slow_old_version_serves_again() {
-    let Some(shell) = swarm(1, 0) else { return };
-    let file = "services: {web: {image: site, command: 'sh -c \"${START:-sleep 12}; httpd -f -h /www -p 8080\"',
-    deploy: {update_config: {order: stop-first}, labels: {skep.http: 'http://shop.test'}}}}";
-    let shop = Project::new(&shell, "shop", file);
-    shop.deploy(0);
-    shop.exits(3, &format!("START='exit 1' {DEPLOY}"));
-    shell.says("get shop.test", "hello");
 }

@@ -54,7 +54,6 @@ fn an_update_puts_an_empty_volume_in_the_place_of_data_only_if_a_label_names_tha
     swarm.soon("docker exec db.1 touch /data/orders && echo written", "written");
     let swap = "docker service update --detach --mount-add src=other,dst=/data db";
     swarm.sh(swap).fails("would get the new, empty volume other. Its data is in the volume rows on node");
-    swarm.sh(&format!("{swap} --label-add skep.volume.leave=row")).fails("skep.volume.leave=rows");
     swarm.says(&format!("{swap} --label-add skep.volume.leave=rows"), "Its data stays in the volume rows");
     swarm.soon("docker exec db.1 sh -c 'test ! -e /data/orders && touch /data/later' && echo written", "written");
     swarm.sh("docker service rollback --detach db").fails("--label-add skep.volume.leave=other");

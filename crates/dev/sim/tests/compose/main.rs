@@ -2,4 +2,7 @@
 
 mod census;
 mod cost;
+mod data;
+mod releases;
 mod swarm;
+mod website;

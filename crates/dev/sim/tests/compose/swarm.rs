@@ -1,5 +1,5 @@
 //! A swarm in memory whose hosts do at once what they are told. Tasks of the image `broken` fail, and those of
-//! `one-shot` exit with 0.
+//! `one-shot` exit with 0. The image `postgres` has a `VOLUME`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_access::kubernetes::User;
 use skep_access::{
-    Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken, Reply, TargetContent, admit,
+    Caller, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken, Reply,
+    TargetContent, admit,
 };
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
@@ -25,13 +26,15 @@ use skep_model::resource::Resource;
 use skep_model::settings::KUBERNETES_ENABLED;
 use skep_model::stack::plan::StackPlan;
 use skep_model::stack::{Outcome, Stack};
-use skep_model::task::{TaskState, TaskStatus};
+use skep_model::task::{ContainerStatus, TaskState, TaskStatus};
 use skep_model::volume::search::{Sighting, answer};
 use skep_model::volume::{Duty, HostVolumes, LocalVolume};
 use skep_model::{ClusterId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
 pub(crate) const STACK: &str = "shop";
+/// The `VOLUME` of the image `postgres`.
+pub(crate) const DATABASE_FOLDER: &str = "/var/lib/postgresql/data";
 
 #[derive(Clone)]
 pub(crate) struct Swarm {
@@ -42,6 +45,8 @@ pub(crate) struct Swarm {
     pub(crate) now: Timestamp,
     /// Every task fails on this node.
     pub(crate) failing_node: Option<NodeId>,
+    /// `--monitor` of the deploys.
+    pub(crate) monitor: Option<Duration>,
     /// Allocations in the decisions so far.
     pub(crate) leaders_allocations: u64,
 }
@@ -65,6 +70,7 @@ impl Swarm {
             timers: Timers::default(),
             now,
             failing_node: None,
+            monitor: None,
             leaders_allocations: 0,
         };
         let founding = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
@@ -107,14 +113,17 @@ impl Swarm {
     }
 
     /// Loads a Compose file, which has `password.txt` beside it, and takes it through the door.
-    fn submit(&mut self, compose: &str, is_plan: bool) -> Reply {
+    pub(crate) fn submit(&mut self, compose: &str, consent: Consent, is_plan: bool) -> Result<Reply, Denied> {
         let files =
             MemoryFiles::new().with_file("/shop/compose.yaml", compose).with_file("/shop/password.txt", "honey");
         let options = Options { working_directory: "/shop".to_owned(), ..Options::default() };
         let request = skep_translate::Request { options, ..Default::default() };
-        let (_, translation) = skep_translate::collect(&files, &request).expect("the file is valid");
-        let intent = Intent::Deploy(Box::new(Deployment::new(translation.wish, "root")));
-        self.write(&intent, is_plan)
+        let (bundle, mut translation) = skep_translate::collect(&files, &request).expect("the file is valid");
+        if self.monitor.is_some() {
+            translation = skep_translate::translate(&bundle, self.monitor).expect("the file is valid");
+        }
+        let deployment = Deployment { consent, ..Deployment::new(translation.wish, "root") };
+        self.try_write(&Intent::Deploy(Box::new(deployment)), is_plan)
     }
 
     pub(crate) fn enable_kubernetes(&mut self) {
@@ -143,7 +152,12 @@ impl Swarm {
         self.settle();
     }
 
+    #[track_caller]
     pub(crate) fn write(&mut self, intent: &Intent, is_plan: bool) -> Reply {
+        self.try_write(intent, is_plan).expect("the change is admitted")
+    }
+
+    pub(crate) fn try_write(&mut self, intent: &Intent, is_plan: bool) -> Result<Reply, Denied> {
         let mut facts = Facts { now: self.now, is_plan, proxy_ports: Some(Default::default()), ..Facts::default() };
         facts.target_content = Some(TargetContent::New);
         loop {
@@ -152,22 +166,30 @@ impl Swarm {
                 Ok(admitted) => {
                     self.apply(&admitted.batch);
                     if !admitted.reply.is_partial {
-                        return admitted.reply;
+                        return Ok(admitted.reply);
                     }
                 }
                 Err(Denied::Lacks(Errand::FindLocalNetworks(names))) => {
                     facts.local_networks.extend(names.into_iter().map(|name| (name, None)));
                 }
                 Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
-                    facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
+                    for query in queries.into_keys() {
+                        let volume = query.image.to_string().contains("postgres").then(|| DATABASE_FOLDER.to_owned());
+                        let found = FoundImage { volumes: Vec::from_iter(volume), ..FoundImage::default() };
+                        facts.images.insert(query, Ok(found));
+                    }
                 }
                 Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
                     facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
                 }
+                // Without an answer, every volume that has a home counts as one with data.
+                Err(Denied::Lacks(Errand::SurveyVolume { name, query, is_needed: false, .. })) => {
+                    facts.surveys.insert((name, query), None);
+                }
                 Err(Denied::Lacks(Errand::MakeJoinToken { .. })) => {
                     facts.join_token = Some(NewJoinToken { text: "token".into(), secret_digest: facts.id.to_string() });
                 }
-                Err(denied) => panic!("{denied:?}"),
+                Err(denied) => return Err(denied),
             }
         }
     }
@@ -178,22 +200,39 @@ impl Swarm {
 
     pub(crate) fn plan_until(&self, compose: &str, is_abandoned: impl Fn() -> bool + 'static) -> StackPlan {
         let mut after = self.clone();
-        let data = after.submit(compose, true).data;
+        let data = after.submit(compose, Consent::default(), true).expect("the plan is admitted").data;
         skep_control::preview::preview(self.view(), after.view(), STACK, data, self.now, is_abandoned)
     }
 
     /// Deploys a Compose file, and lets time pass until the deploy has ended.
     pub(crate) fn deploy(&mut self, compose: &str) -> Outcome {
-        self.submit(compose, false);
+        self.submit(compose, Consent::default(), false).expect("the deploy is admitted");
+        self.finish_deploy()
+    }
+
+    /// Lets time pass until the deploy that was submitted last has ended.
+    pub(crate) fn finish_deploy(&mut self) -> Outcome {
         loop {
             self.settle();
-            let stack = self.view().get::<Stack>(STACK).expect("the stack exists");
-            if let Some(ended) = stack.status.ended.get(&stack.spec.wanted) {
-                return ended.outcome.clone();
+            if let Some(outcome) = self.outcome() {
+                return outcome;
             }
             self.now = self.timers.next().expect("a deploy under way has a deadline");
             self.timers.fire(self.now, &mut self.dirty);
         }
+    }
+
+    /// The outcome of the last deploy, once it has ended.
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
+        let stack = self.view().get::<Stack>(STACK).expect("the stack exists");
+        Some(stack.status.ended.get(&stack.spec.wanted)?.outcome.clone())
+    }
+
+    /// Moves the clock in one step, and lets the swarm act on what has become due.
+    pub(crate) fn pass(&mut self, time: Duration) {
+        self.now = self.now.plus(time);
+        self.timers.fire(self.now, &mut self.dirty);
+        self.settle();
     }
 
     /// Fails the task of a service with one replica, and lets time pass until the next one runs.
@@ -270,7 +309,12 @@ impl Swarm {
                     }
                     desired => desired.min(TaskState::Shutdown),
                 };
-                let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
+                let container = image.starts_with(crate::website::IMAGE).then(|| ContainerStatus {
+                    container_id: task.id.to_string(),
+                    exposed_port: Some(crate::website::EXPOSED_PORT),
+                    ..ContainerStatus::default()
+                });
+                let status = TaskStatus { state, at: self.now, container, ..TaskStatus::default() };
                 let is_due = !task.status.state.is_terminal() && task.status.state < state;
                 is_due.then(|| TaskReport { task_id: task.id.clone(), status })
             }));

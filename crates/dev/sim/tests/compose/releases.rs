@@ -1,0 +1,177 @@
+//! A release proves itself before the old one goes. The lab tests in `visitors::releases` show that the answers of real
+//! tasks, their listeners and the proxy's counts reach these decisions.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skep_model::stack::Outcome;
+
+use crate::website::{CART, FRONT_PAGE, IMAGE, Website};
+
+const OFTEN: Duration = Duration::from_millis(200);
+/// A delay that outlasts every deploy.
+const NEVER: &str = "60000";
+
+/// A service with these variables.
+fn server(environment: Value) -> Value {
+    json!({"image": IMAGE, "environment": environment})
+}
+
+/// A service with these variables and a route.
+fn site(environment: Value) -> Value {
+    let mut site = server(environment);
+    site["deploy"]["labels"] = json!({"skep.http": "http://shop.test", "skep.update-deadline": "25s"});
+    site
+}
+
+fn only(web: Value) -> String {
+    json!({"services": {"web": web}}).to_string()
+}
+
+fn deployed(compose: &str) -> Website {
+    let mut website = Website::new();
+    assert_eq!(website.deploy(compose), Outcome::Deployed);
+    website
+}
+
+#[track_caller]
+fn assert_rolled_back(outcome: &Outcome, cause: &str) {
+    assert!(matches!(outcome, Outcome::TakenBack { failure, .. } if failure.reason.contains(cause)), "{outcome:?}");
+}
+
+#[track_caller]
+fn assert_no_visitor_got_an_error(website: &Website) {
+    let statuses = &website.statuses;
+    assert!(!statuses.is_empty() && statuses.iter().all(|status| *status == 200), "{statuses:?}");
+}
+
+#[test]
+fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
+    let mut website = deployed(&only(site(json!({}))));
+    let old = website.serving("web");
+    website.visit(&[FRONT_PAGE], OFTEN);
+    for (change, cause) in [
+        (json!({"PORTS": "3000"}), "listens on 3000"),
+        (json!({"STATUS": "500"}), "status 500"),
+        (json!({"STATUS": "404"}), "was served before"),
+    ] {
+        assert_rolled_back(&website.deploy(&only(site(change))), cause);
+        assert_eq!(website.serving("web"), old);
+    }
+    assert_eq!(website.deploy(&only(site(json!({"WORD": "new"})))), Outcome::Deployed);
+    assert_ne!(website.serving("web"), old);
+    assert_no_visitor_got_an_error(&website);
+    assert_eq!(website.health().state, "running");
+}
+
+#[test]
+fn a_wrong_label_is_rolled_back_too() {
+    let mut website = deployed(&only(site(json!({}))));
+    for (label, value, cause) in
+        [("skep.http.port", "81", "Nothing listens on 81"), ("skep.http.middlewares", "absent", "no middleware")]
+    {
+        let mut web = site(json!({}));
+        web["deploy"]["labels"][label] = json!(value);
+        assert_rolled_back(&website.deploy(&only(web)), cause);
+        let spec = &website.swarm.view().service_named("shop_web").unwrap().spec;
+        assert!(!spec.labels.contains_key(label), "{:?}", spec.labels);
+        assert_eq!(website.get(FRONT_PAGE), 200);
+    }
+}
+
+#[test]
+fn a_release_that_fails_a_few_visitors_is_rolled_back_at_each_try() {
+    let rare_visitor: (&[&str], _) = (&[CART], Duration::from_secs(3));
+    let every_second_request: (&[&str], _) = (&[FRONT_PAGE, CART], Duration::from_millis(1200));
+    for (pages, pause) in [rare_visitor, every_second_request] {
+        let mut website = deployed(&only(site(json!({}))));
+        website.visit(pages, pause);
+        // So few requests bring no verdict within the monitor period.
+        website.swarm.monitor = Some(Duration::from_secs(10));
+        for _ in 0..3 {
+            assert_rolled_back(&website.deploy(&only(site(json!({"CART": "500"})))), "before the deploy");
+        }
+    }
+}
+
+#[test]
+fn a_site_whose_visitors_get_errors_stays_red_until_a_deploy_ends_them() {
+    let with_other = |web: Value| json!({"services": {"web": web, "other": server(json!({}))}}).to_string();
+    let mut website = deployed(&only(site(json!({"CART": "500"}))));
+    website.visit(&[CART], OFTEN);
+    website.pass(Duration::from_secs(30));
+    for environment in [json!({"CART": "500"}), json!({"CART": "500", "WORD": "other"})] {
+        assert!(website.health().summary.contains("Visitors get errors"), "{:?}", website.health());
+        website.deploy(&with_other(site(environment)));
+        assert_eq!(website.exit_code(), 4);
+    }
+    assert!(!website.has_recovered, "the site was said to serve again");
+    assert_eq!(website.deploy(&with_other(site(json!({})))), Outcome::Deployed);
+    assert_eq!((website.exit_code(), website.health().state.as_str()), (0, "running"));
+}
+
+#[test]
+fn a_release_that_mends_a_backend_does_not_fail_for_the_old_errors_of_its_gateway() {
+    // Nothing in the gateway's spec says that it needs the backend.
+    let compose = |delay: &str| {
+        let web = site(json!({"WITHOUT_BACKEND": "500"}));
+        json!({"services": {"web": web, "app": server(json!({"DELAY": delay}))}}).to_string()
+    };
+    let mut website = Website::new();
+    website.deploy(&compose(NEVER));
+    assert_eq!(website.exit_code(), 4);
+    website.deploy(&compose("2"));
+    assert_eq!(website.exit_code(), 0);
+}
+
+#[test]
+fn a_deploy_fails_if_its_site_still_waits_for_a_backend_at_the_deadline() {
+    let mut web = site(json!({"WITHOUT_BACKEND": "500"}));
+    web["depends_on"] = json!(["app"]);
+    let mut website = Website::new();
+    website.deploy(&json!({"services": {"web": web, "app": server(json!({"DELAY": NEVER}))}}).to_string());
+    assert_eq!((website.exit_code(), website.health().state.as_str()), (4, "down"));
+}
+
+#[test]
+fn a_backend_replaces_its_old_task_only_when_it_listens() {
+    let compose = |app: Value| {
+        let mut web = server(json!({"WITHOUT_BACKEND": "502"}));
+        (web["depends_on"], web["labels"]) = (json!(["app"]), json!({"skep.http": "http://shop.test"}));
+        json!({"services": {"web": web, "app": app}}).to_string()
+    };
+    let mut website = deployed(&compose(server(json!({}))));
+    website.swarm.monitor = None;
+    website.visit(&[FRONT_PAGE], OFTEN);
+    assert_eq!(website.deploy(&compose(server(json!({"DELAY": "10"})))), Outcome::Deployed);
+    assert_no_visitor_got_an_error(&website);
+
+    // The gateway may fail while a backend that had to stop first is starting.
+    website.visit(&[], OFTEN);
+    let mut app = server(json!({"DELAY": "20"}));
+    app["deploy"]["update_config"]["order"] = json!("stop-first");
+    assert_eq!(website.deploy(&compose(app)), Outcome::Deployed);
+}
+
+#[test]
+fn a_mistyped_target_of_a_second_port_is_rolled_back() {
+    let compose = |target: u16| {
+        let mut web = server(json!({"PORTS": "8080 9090"}));
+        web["ports"] = json!(["8095:8080", format!("8096:{target}"), "8097:9229"]);
+        only(web)
+    };
+    let mut website = deployed(&compose(9090));
+    assert_rolled_back(&website.deploy(&compose(9091)), "Nothing listens on 9091 ");
+}
+
+#[test]
+fn a_rollback_ends_only_when_the_slow_old_version_serves_again() {
+    let compose = |image: &str| {
+        let mut web = site(json!({"DELAY": "12"}));
+        (web["image"], web["deploy"]["update_config"]) = (json!(image), json!({"order": "stop-first"}));
+        only(web)
+    };
+    let mut website = deployed(&compose(IMAGE));
+    assert_rolled_back(&website.deploy(&compose("broken")), "failed");
+    assert_eq!(website.get(FRONT_PAGE), 200);
+}
