@@ -9,7 +9,7 @@ use skep_e2e::{LATER, Lab, SOON, eventually};
 /// Lists everything on this machine that has the lab's name or could be left by it.
 fn traces(name: &str) -> String {
     let script = format!(
-        "ls /run/netns 2>/dev/null | grep skep-{name}; grep skep-lab/{name} /proc/mounts; find /sys/fs/cgroup -path '*skep-lab/{name}*' -type d; \
+        "ls /run/netns 2>/dev/null | grep skep-{name}-; grep skep-lab/{name}/ /proc/mounts; find /sys/fs/cgroup -path '*skep-lab/{name}' -type d; \
          pgrep -af 'skep-lab/{name}/' ; ls -d /var/lib/skep-lab/{name} 2>/dev/null; true"
     );
     let output = Command::new("sh").args(["-c", &script]).output().expect("sh runs");
@@ -216,4 +216,27 @@ fn a_lab_reaches_the_outside_and_gets_the_machines_images() {
         said,
         format!("node1: Loaded image: busybox:latest\nneither a file nor an image\nnameserver {outside}\nroot:x:0:\n0")
     );
+}
+
+/// The "machine" is again host 1 of another lab. It forwards packets, has a daemon.json, and its user has a swarm.
+#[test]
+fn an_isolated_lab_gets_neither_the_machines_routes_nor_its_settings() {
+    let outer = Lab::hosts(2);
+    if outer.is_dockerd() {
+        return;
+    }
+    let script = r#"lab() { verb=$1; shift; "$0" lab $verb --name $name "$@"; }; name=$1
+        mkdir /run/etc; mount -t tmpfs tmpfs /run/etc; mkdir /run/etc/upper /run/etc/work
+        mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work overlay /etc
+        mkdir -p /etc/skep; echo '{"labels": ["of=machine"]}' >/etc/skep/daemon.json
+        echo 1 >/proc/sys/net/ipv4/ip_forward
+        nft 'table ip seen { chain through { type filter hook forward priority -300; counter; }; }'
+        trap 'lab down >/dev/null' EXIT
+        lab up --isolated --workers 0 >/dev/null
+        lab exec node1 -- docker info --format '{{len .Labels}} labels'
+        SKEP_URL=https://$2 lab exec node1 -- "$0" service ls --quiet
+        lab exec node1 -- curl -s --max-time 1 http://$2 || true
+        nft list table ip seen | grep -o 'packets [0-9]*'"#;
+    let (skep, name, outside) = (skep_e2e::skep_binary(), format!("{}-inner", outer.name()), outer.address(2));
+    assert_eq!(outer.on(1, &["sh", "-ec", script, skep.to_str().unwrap(), &name, outside]).ok(), "0 labels\npackets 0");
 }

@@ -42,14 +42,13 @@ pub(crate) fn thaw(lab: &str, node: &str) {
 /// Removes the cgroups of a host, or of the whole lab if `node` is `None`. They must be empty.
 pub(crate) fn remove(lab: &str, node: Option<&str>) {
     for hierarchy in hierarchies() {
-        let labs = hierarchy.join("skep-lab");
-        let folder = labs.join(lab);
-        match node {
-            Some(node) => remove_tree(&folder.join(node)),
-            None => {
-                remove_tree(&folder);
-                let _ = std::fs::remove_dir(labs);
-            }
-        }
+        remove_tree(&hierarchy.join("skep-lab").join(lab).join(node.unwrap_or_default()));
+    }
+}
+
+/// Removes `/skep-lab` itself, if it is empty.
+pub(crate) fn remove_shared_parent() {
+    for hierarchy in hierarchies() {
+        let _ = std::fs::remove_dir(hierarchy.join("skep-lab"));
     }
 }

@@ -76,6 +76,7 @@ fn prepare(spec: &HostSpec) -> Result<()> {
     bind(&spec.hostname_file, "/etc/hostname")?;
     bind(&spec.hosts_file, "/etc/hosts")?;
     bind(&spec.resolv_conf, "/etc/resolv.conf")?;
+    hide_daemon_settings(spec)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>).map_err(step("/proc"))?;
     // /sys shows the network devices of the namespace in which it was mounted, so it is mounted again. The cgroup trees
@@ -92,6 +93,18 @@ fn prepare(spec: &HostSpec) -> Result<()> {
     mount(Some(&cgroups), "/sys/fs/cgroup", None::<&str>, MsFlags::MS_MOVE, None::<&str>)
         .map_err(step("/sys/fs/cgroup"))?;
     let _ = std::fs::remove_dir(&cgroups);
+    Ok(())
+}
+
+/// The settings of this machine's own daemon, such as its data root or its log server, are not meant for the lab's.
+fn hide_daemon_settings(spec: &HostSpec) -> Result<()> {
+    let empty = spec.hosts_file.with_file_name("empty-daemon.json");
+    for settings in ["/etc/skep/daemon.json", "/etc/docker/daemon.json"] {
+        if Path::new(settings).is_file() {
+            std::fs::write(&empty, "{}\n").map_err(file("cannot write", &empty))?;
+            bind(&empty, settings)?;
+        }
+    }
     Ok(())
 }
 
@@ -193,6 +206,9 @@ pub(crate) fn exec(init_pid: i32, command: &[String]) -> Result<i32> {
         .args(&command[1..])
         .env("DOCKER_HOST", "unix:///run/docker.sock")
         .env_remove("DOCKER_CONTEXT")
+        .env_remove("DOCKER_TLS_VERIFY")
+        .env_remove("SKEP_URL")
+        .env_remove("SKEP_TOKEN")
         .status()
         .map_err(file("cannot run", Path::new(&command[0])))?;
     Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))

@@ -114,10 +114,10 @@ impl Lab {
         if !(1..=7).contains(&options.managers) || usize::from(options.managers) + usize::from(options.workers) > 200 {
             return Err(LabError::Size);
         }
+        let turn = state::take_turn(root)?;
         if LabFile::load(root, name).is_ok() {
             return Err(LabError::Exists(name.into()));
         }
-        let turn = state::take_turn(root)?;
         let taken: Vec<u8> = LabFile::all(root).iter().map(|lab| lab.subnet_index).collect();
         let subnet_index = (0..=255).find(|i| !taken.contains(i) && wire::is_free(*i)).ok_or(LabError::NoSubnet)?;
         let role = |i: u8| if i <= options.managers { Role::Manager } else { Role::Worker };
@@ -148,6 +148,8 @@ impl Lab {
             lab.file.routers.iter().try_for_each(|one| router::make(&lab.file, one))?;
             if lab.file.has_uplink {
                 uplink::connect(&lab.file)?;
+            } else {
+                wire::forbid_forwarding(&lab.file)?;
             }
             for host in &lab.file.hosts {
                 if let Some(size) = options.disk_bytes {
@@ -543,7 +545,11 @@ impl Lab {
         wire::drop_switch(&self.file);
         cgroup::remove(&self.file.name, None);
         let _ = std::fs::remove_dir_all(self.root.join(&self.file.name));
-        let _ = std::fs::remove_dir(&self.root);
+        // The folders that all labs share go with the last one, but not while another one is coming up.
+        let _turn = state::take_turn(&self.root);
+        if std::fs::remove_dir(&self.root).is_ok() {
+            cgroup::remove_shared_parent();
+        }
     }
 }
 

@@ -235,6 +235,12 @@ pub(crate) fn make_switch(lab: &LabFile) -> Result<()> {
     connect(&lab.name, "machine", Path::new("/proc/self/ns/net"), &machine_link(lab), lab.machine_address(), None)
 }
 
+/// Keeps this machine from routing the lab's packets on. It does so by default if it runs Docker, or is a router.
+pub(crate) fn forbid_forwarding(lab: &LabFile) -> Result<()> {
+    let setting = Path::new("/proc/sys/net/ipv4/conf").join(machine_link(lab)).join("forwarding");
+    std::fs::write(&setting, "0").map_err(file("cannot write", &setting))
+}
+
 /// Drops packets to private addresses of other hosts before they leave a namespace for the switch. Hosts try such
 /// addresses, and this machine would route the packets to its own network.
 pub(crate) fn confine(netns: &Path) -> Result<()> {
