@@ -45,13 +45,24 @@ rust_needs=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 printf '%s\n' "$rust_needs" "$rust_has" | sort --check=quiet --version-sort ||
     die "skep needs Rust $rust_needs or newer, and this is $rust_has: run \`rustup update\`"
 
-# Cargo compares file times only, so it would take another clone's newer build for a build of this one.
+# Takes the build folder for this clone until the script ends. Several scripts of one clone can have it at once.
 use_build_folder() {
-    local last_clone=$CARGO_TARGET_DIR/last-clone
-    if [ -e "$last_clone" ] && [ "$(cat "$last_clone")" != "$(pwd -P)" ]; then
-        say "the last build was of $(cat "$last_clone"): skep's own crates will be compiled again"
-        as_builder find crates xtask -name '*.rs' -exec touch {} +
-    fi
+    local last_clone=$CARGO_TARGET_DIR/last-clone lock
     as_builder mkdir -p "$CARGO_TARGET_DIR"
-    pwd -P | as_builder tee "$last_clone" >/dev/null
+    exec {lock}<"$CARGO_TARGET_DIR"
+    until flock --shared $lock && [ "$(cat "$last_clone" 2>/dev/null)" = "$(pwd -P)" ]; do
+        if ! flock --nonblock $lock; then
+            say "waiting for a script of $(cat "$last_clone"), which uses the same CARGO_TARGET_DIR"
+            flock $lock
+        fi
+        # Cargo compares file times only, so it would take another clone's newer build for a build of this one.
+        if [ -e "$last_clone" ]; then
+            say "the last build was of $(cat "$last_clone"): skep's own crates will be compiled again"
+            as_builder find crates xtask -name '*.rs' -exec touch {} +
+        fi
+        pwd -P | as_builder tee "$last_clone" >/dev/null
+    done
+    # Only this process holds the lock. The hosts of a lab that is kept would hold it for ever.
+    (tail --pid=$$ --sleep-interval=0.2 --follow /dev/null </dev/null >/dev/null 2>&1 &)
+    exec {lock}<&-
 }

@@ -4,6 +4,11 @@
 . scripts/common.sh
 . scripts/build.sh
 
+# Settings of the user's that would send a lab's commands and requests elsewhere, such as to their real swarm.
+# shellcheck disable=SC2034 # ./demo and ./test use it
+USERS_SETTINGS=(SKEP_URL SKEP_TOKEN DOCKER_{HOST,CONTEXT,CONFIG,CERT_PATH,TLS_VERIFY,API_VERSION} KUBECONFIG
+    COMPOSE_{FILE,PROFILES,PROJECT_NAME} XDG_CONFIG_HOME {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY)
+
 # become_root SCRIPT [ARGUMENT…]: starts the script again under sudo. That asks once, before the long build.
 become_root() {
     if [ "$(id -u)" != 0 ]; then
