@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -74,15 +74,12 @@ impl Head {
 
 impl TokenRegistry {
     /// Starts the proxy. The lab's hosts must treat it as an insecure registry, and the lab must have no other one.
+    /// Anybody may pull the images below `public/`.
     pub fn start(lab: &Lab) -> Self {
         let registry = Registry::start(lab);
         let behind: SocketAddr = format!("{}:5000", lab.address(1)).parse().expect("an address");
-        let listener = TcpListener::bind("0.0.0.0:0").expect("a port");
-        // Find the address by which the hosts reach this machine.
-        let probe = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-        probe.connect(behind).expect("a route to the lab");
-        let port = listener.local_addr().expect("an address").port();
-        let address = SocketAddr::new(probe.local_addr().expect("an address").ip(), port);
+        let listener = TcpListener::bind((lab.machine_address(), 0)).expect("a port");
+        let address = listener.local_addr().expect("an address");
         let gate = Arc::new(Gate {
             behind,
             address,
@@ -194,9 +191,12 @@ impl Gate {
                 actions.split(',').any(|a| a == action)
             })
         };
+        let is_public = |repository: &str| action == "pull" && repository.starts_with("public/");
         let why = match (token, repository) {
             (Some(token), _) if token.left == 0 => ",error=\"invalid_token\"",
-            (Some(token), Some(repository)) if !grants(token, repository) => ",error=\"insufficient_scope\"",
+            (Some(token), Some(repository)) if !grants(token, repository) && !is_public(repository) => {
+                ",error=\"insufficient_scope\""
+            }
             (Some(token), _) => {
                 token.left -= 1;
                 return None;

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Instant;
 
+use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, SOON, eventually, skep_binary};
 
 fn key_in(said: &str) -> String {
@@ -143,4 +144,18 @@ fn a_backup_is_restored_on_another_host() {
     });
     let (code, said) = skep(&lab, 2, &["restore", &whole]);
     assert!(code == 1 && said.contains("use --force"), "{said}");
+}
+
+#[test]
+fn a_data_path_on_a_lone_managers_address_moves_with_it() {
+    let Some(shell) = Shell::of(Lab::hosts(2)) else { return };
+    // Only the first host has the old address, and packets to it do not leave the lab.
+    shell.lab.on(1, &["ip", "address", "add", "10.19.0.5/32", "dev", "eth0"]).ok();
+    shell.lab.on(2, &["ip", "route", "add", "unreachable", "10.19.0.0/16"]).ok();
+    shell.sh("docker swarm init --advertise-addr 10.19.0.5 --data-path-addr 10.19.0.5").ok();
+    shell.sh("docker service create --detach --name web --publish 8080:80 skep/whoami").ok();
+    shell.lab.await_running("web", 1);
+    shell.sh("docker swarm init --force-new-cluster --advertise-addr $NODE1").ok();
+    shell.sh("docker -H $HOST2 swarm join --token $(docker swarm join-token --quiet worker) $NODE1:2377").ok();
+    shell.soon("curl -sS --max-time 2 --noproxy '*' $NODE2:8080", "Hostname");
 }

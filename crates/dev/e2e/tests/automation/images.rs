@@ -1,3 +1,4 @@
+use skep_e2e::token::TokenRegistry;
 use skep_e2e::{LATER, Lab, Registry, eventually};
 
 use crate::automation::swarm::{DEPLOY, Swarm};
@@ -55,4 +56,26 @@ fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once
     assert_eq!(registry.requests("GET /v2/app/manifests/"), read);
     assert_eq!(swarm.sh("skep stack history app | grep -c 'image update'").ok(), "2");
     assert_eq!(image("patient"), first);
+}
+
+#[test]
+fn a_public_image_is_still_followed_when_its_login_has_expired() {
+    let lab = Lab::up(&["--workers", "0", "--", "--insecure-registry", "0.0.0.0/0"]);
+    let Some(swarm) = Swarm::of(lab) else { return };
+    let registry = TokenRegistry::start(&swarm.lab);
+    let image = format!("{}/public/app:stable", registry.name());
+    swarm.sh(&format!("docker --config valid login -u bee -p honey {}; mkdir expired", registry.name())).ok();
+    let wrong_password = serde_json::json!({"auths": {registry.name(): {"auth": "YmVlOndheA=="}}});
+    swarm.write("expired/config.json", &wrong_password.to_string());
+    let push = |version: u8| {
+        swarm.write("Dockerfile", &format!("FROM busybox\nENV VERSION={version}\nSTOPSIGNAL SIGKILL\nCMD sleep 1d"));
+        let build = format!("DOCKER_BUILDKIT=0 docker build -qt {image} - <Dockerfile");
+        swarm.sh(&format!("{build}; docker --config valid push {image}")).ok();
+    };
+    push(1);
+    let flags = "--with-registry-auth -l 'skep.image.update=@every 1s' --update-monitor 100ms";
+    swarm.sh(&format!("docker --config expired service create -d --name web {flags} {image}")).ok();
+    swarm.lab.await_running("web", 1);
+    push(2);
+    swarm.await_decision("web", "Updated from");
 }
