@@ -2,6 +2,7 @@
 //! values.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use serde::Serialize;
 use serde::ser::{self, Serializer};
@@ -10,9 +11,15 @@ use super::{ADDITIONS, Addition, Needs};
 
 /// Oldest formats with which hosts read `value` without loss.
 pub(crate) fn needed(value: &impl Serialize) -> Needs {
-    needed_with(&ADDITIONS, value)
+    static BY_NAME: LazyLock<Vec<Addition>> = LazyLock::new(|| {
+        let mut sorted = ADDITIONS.to_vec();
+        sorted.sort_by_key(|(name, _)| *name);
+        sorted
+    });
+    needed_with(&BY_NAME, value)
 }
 
+/// `additions` must be sorted by name.
 pub(super) fn needed_with(additions: &[Addition], value: &impl Serialize) -> Needs {
     let mut scan = Scan { additions, needed: Needs::default() };
     // A value that cannot be serialized is refused when it is encoded.
@@ -49,7 +56,10 @@ impl Owner {
 
 impl Scan<'_> {
     fn found(&mut self, owner: Owner, field: Option<&str>) {
-        for (addition, needs) in self.additions {
+        // This runs for each field of each write, and most types have no addition.
+        let first = self.additions.partition_point(|(addition, _)| *addition < owner.name);
+        let of_type = self.additions[first..].iter().take_while(|(addition, _)| addition.starts_with(owner.name));
+        for (addition, needs) in of_type {
             if owner.is_meant(field, addition) {
                 self.needed = self.needed.max(*needs);
             }
