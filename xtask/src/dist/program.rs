@@ -20,7 +20,12 @@ pub(super) fn build_for(metadata: &Metadata, target: &str, profile: &str) -> any
     let cargo_home = std::env::var("CARGO_HOME").or_else(|_| std::env::var("HOME").map(|home| home + "/.cargo"))?;
     let renamed = [(root.display().to_string(), "/skep"), (cargo_home, "/cargo")];
     let flags = renamed.map(|(from, to)| format!("\"--remap-path-prefix={from}={to}\"")).join(", ");
-    let status = Command::new(root.join("scripts/cross"))
+    let mut cross = Command::new(root.join("scripts/cross"));
+    if profile != "dev" {
+        // With it, the script would build a missing standard library by unstable options.
+        cross.env_remove("SKEP_RUST_SOURCE");
+    }
+    let status = cross
         .args([target, "build", "--profile", profile, "--locked", "--package=skep-cli"])
         .args(target.contains("linux").then_some("--package=skep"))
         .arg("--config")
