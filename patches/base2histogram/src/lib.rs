@@ -2,7 +2,7 @@
 //! the first value it records, and openraft reads one of them, for statistics that nothing here asks for (its feature
 //! `runtime-stats` is off). These histograms count and forget, with the same names.
 //!
-//! Decides nothing; goes when openraft can do without.
+//! Remove this crate when openraft needs it only for that feature.
 #![forbid(unsafe_code)]
 
 use std::fmt;

@@ -1,5 +1,7 @@
 //! Stands in for libcgroups 0.7 under libcontainer, and passes its calls to the engine, which knows the host's cgroups.
 //! On cgroup v1 that crate parses the mount table fourteen times for each container.
+//!
+//! Remove this crate when libcontainer lets its caller supply the manager of cgroups.
 
 #[path = "manager.rs"]
 pub mod common;

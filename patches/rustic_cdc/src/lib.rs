@@ -2,6 +2,8 @@
 //!
 //! rustic_core builds the tables of the rolling hash anew for every file, and that crate takes 16,000 polynomial
 //! divisions for them, which is longer than the backup of a small file. Here they take 512 XORs.
+//!
+//! Remove this crate when rustic_core builds the tables once for a repository.
 #![forbid(unsafe_code)]
 
 const WINDOW_BYTES: usize = 64;
