@@ -14,11 +14,13 @@ mod clients;
 mod cluster;
 pub mod compare;
 pub mod database;
+mod following;
 pub mod kept;
 mod leftovers;
 pub mod linear;
 pub mod load;
 pub mod plugin;
+mod registry;
 pub mod service;
 pub mod shell;
 pub mod targets;
@@ -32,6 +34,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 pub use clients::Clients;
+pub use following::Following;
+pub use registry::Registry;
 
 /// Result of a command.
 #[derive(Debug)]
@@ -139,6 +143,11 @@ fn other_daemon() -> Option<String> {
     std::env::var("SKEP_E2E_DAEMON").ok().filter(|d| !d.is_empty())
 }
 
+/// Whether the hosts run dockerd in the place of skep.
+pub fn is_dockerd() -> bool {
+    other_daemon().is_some()
+}
+
 /// Returns a name that no other lab has, also if several tests share this process, as under `cargo test`.
 pub fn unique_name(prefix: &str) -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -232,6 +241,7 @@ impl Lab {
     }
 
     fn start(name: String, other: Option<String>, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
+        assert!(std::env::var_os("SKEP_URL").is_none(), "unset SKEP_URL: the test's commands would go to that swarm");
         let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new(), clients: Clients::Newest };
         let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];
         if let Some(daemon) = &other {
@@ -255,7 +265,15 @@ impl Lab {
     }
 
     pub fn is_dockerd(&self) -> bool {
-        other_daemon().is_some()
+        is_dockerd()
+    }
+
+    /// Whether a test of this version of the API can run. Only a dockerd may be too old for it.
+    #[track_caller]
+    pub fn can_test(&self, minor: u32) -> bool {
+        let is_spoken = self.speaks(minor);
+        assert!(is_spoken || self.is_dockerd(), "this test needs a docker CLI with the API 1.{minor}: run ./test");
+        is_spoken
     }
 
     /// Whether CLI and daemon both support this version of the API. Debian 12 has 1.41 for both.
@@ -403,69 +421,8 @@ impl Lab {
 
     /// Runs `curl` on this machine.
     pub fn curl(&self, url: &str) -> Ran {
-        let words = ["-sS", "--max-time", "5", url];
+        let words = ["-sS", "--noproxy", "*", "--max-time", "5", url];
         Ran::new(format!("curl {url}"), Command::new("curl").args(words).output().expect("curl is installed"))
-    }
-}
-
-/// A command that goes on running while the test reads its output. It is killed when the value is dropped.
-pub struct Following {
-    child: std::process::Child,
-    seen: std::sync::Arc<std::sync::Mutex<String>>,
-}
-
-impl Following {
-    pub fn start(mut command: Command) -> Self {
-        use std::io::Read;
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the command runs");
-        let mut stdout = child.stdout.take().expect("piped");
-        let seen = std::sync::Arc::new(std::sync::Mutex::new(String::new()));
-        let store = seen.clone();
-        std::thread::spawn(move || {
-            let mut buffer = [0; 4096];
-            while let Ok(length @ 1..) = stdout.read(&mut buffer) {
-                store.lock().expect("no panic holds it").push_str(&String::from_utf8_lossy(&buffer[..length]));
-            }
-        });
-        Self { child, seen }
-    }
-
-    /// Sends SIGINT to the command and its plugins, as Ctrl-C does.
-    pub fn interrupt(&self) {
-        let pid = self.child.id().to_string();
-        Command::new("pkill").args(["-INT", "-P", &pid]).status().expect("pkill runs");
-        Command::new("kill").args(["-INT", &pid]).status().expect("kill runs");
-    }
-
-    pub fn seen(&self) -> String {
-        self.seen.lock().expect("no panic holds it").clone()
-    }
-
-    #[track_caller]
-    pub fn await_text(&self, text: &str) {
-        eventually(SOON, &format!("{text:?} in the output"), || self.seen().contains(text));
-    }
-
-    /// Waits until the command exits by itself. Returns the exit code.
-    #[track_caller]
-    pub fn await_end(&mut self) -> i32 {
-        let mut code = None;
-        eventually(SOON, "the command's end", || {
-            code = self.child.try_wait().ok().flatten().map(|s| s.code().unwrap_or(-1));
-            code.is_some()
-        });
-        code.unwrap_or(-1)
-    }
-}
-
-impl Drop for Following {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let state = self.child.try_wait().ok().flatten().map_or("still running".to_owned(), |end| end.to_string());
-            eprintln!("--- the end of a command's output ({state})\n{}", last_lines(&self.seen()));
-        }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -521,76 +478,4 @@ fn tar_of(folder: &tempfile::TempDir) -> Vec<u8> {
 /// First column of a table, without the header.
 pub fn first_column(table: &str) -> Vec<&str> {
     table.lines().skip(1).filter_map(|l| l.split_whitespace().next()).collect()
-}
-
-/// Debian's docker-registry on host 1, port 5000. It is stopped when the value is dropped.
-pub struct Registry {
-    child: std::process::Child,
-    _folder: tempfile::TempDir,
-    storage: PathBuf,
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Registry {
-    pub fn start(lab: &Lab) -> Self {
-        Self::run(lab, |_| String::new())
-    }
-
-    /// Starts a registry that accepts only the user `bee` with the password `honey`.
-    pub fn start_private(lab: &Lab) -> Self {
-        Self::run(lab, |folder| {
-            let users = folder.join("htpasswd");
-            std::fs::write(&users, "bee:$2y$05$abcdefghijklmnopqrstuua72UqXIK32CtpAE.WxMIzK71a407mZm\n")
-                .expect("a file");
-            format!("auth: {{htpasswd: {{realm: hive, path: {}}}}}\n", users.display())
-        })
-    }
-
-    /// Lets the password of a private registry expire. The new one is `pollen`.
-    pub fn change_password(&self) {
-        let line = "bee:$2b$05$abcdefghijklmnopqrstuuNaIAxSIGM8FDeZCXuCfiar88Bo57x1.\n";
-        std::fs::write(self.storage.with_file_name("htpasswd"), line).expect("a file");
-    }
-
-    fn run(lab: &Lab, more: impl FnOnce(&Path) -> String) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let storage = folder.path().join("storage");
-        let config = folder.path().join("config.yml");
-        let text = more(folder.path())
-            + &format!(
-                "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {}}}, delete: {{enabled: true}}}}\nhttp: {{addr: \":5000\"}}\n",
-                storage.display()
-            );
-        std::fs::write(&config, text).expect("a file");
-        // Enters only the host's network namespace, so that the process is this test's own child and ends with it.
-        let namespace = format!("/run/netns/skep-{}-node1", lab.name());
-        let child = Command::new("nsenter")
-            .arg(format!("--net={namespace}"))
-            .args(["docker-registry", "serve"])
-            .arg(&config)
-            .stdin(Stdio::null())
-            .stdout(std::fs::File::create(storage.with_extension("log")).expect("a file"))
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("nsenter runs");
-        let registry = Self { child, _folder: folder, storage };
-        eventually(SOON, "the registry answers", || lab.curl(&format!("http://{}:5000/v2/", lab.address(1))).code == 0);
-        registry
-    }
-
-    /// Counts the requests so far that begin with this method and path.
-    pub fn requests(&self, beginning: &str) -> usize {
-        std::fs::read_to_string(self.storage.with_extension("log")).expect("the access log").matches(beginning).count()
-    }
-
-    /// Directory in which it stores its blobs.
-    pub fn storage(&self) -> &Path {
-        &self.storage
-    }
 }

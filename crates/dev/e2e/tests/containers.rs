@@ -410,7 +410,7 @@ fn ends_of_containers_are_awaited_committed_and_told() {
 #[test]
 fn a_volume_with_options_is_not_pruned() {
     let lab = host();
-    if !lab.speaks(42) {
+    if !lab.can_test(42) {
         return;
     }
     lab.docker(1, "volume create plain").ok();

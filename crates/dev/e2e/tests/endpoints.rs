@@ -13,7 +13,7 @@ fn an_endpoint_gets_its_priority_name_sysctls_and_addresses() {
     assert_eq!(lab.docker(1, "network inspect -f {{.IPAM.Options.a}} first").ok(), "b");
     lab.docker(1, "run -d --name box --network first --link-local-ip 169.254.8.8 busybox sleep 1000").ok();
     assert!(lab.docker(1, "exec box ip address").ok().contains("169.254.8.8/16"));
-    if !lab.speaks(48) {
+    if !lab.can_test(48) {
         return;
     }
     lab.docker(1, "network create --subnet 198.51.100.0/24 second").ok();
@@ -35,7 +35,7 @@ fn an_endpoint_gets_its_priority_name_sysctls_and_addresses() {
 #[test]
 fn a_network_without_ipv4_has_names_and_published_ports() {
     let lab = Lab::host(&[]);
-    if !lab.speaks(48) {
+    if !lab.can_test(48) {
         return;
     }
     lab.docker(1, "network create --ipv4=false neither").fails("IPv4 or IPv6 must be enabled");

@@ -99,7 +99,7 @@ const AWAY: Duration = Duration::from_secs(6);
 
 #[test]
 fn a_daemon_that_is_stopped_in_order_keeps_its_tasks() {
-    if std::env::var("SKEP_E2E_DAEMON").is_ok_and(|daemon| !daemon.is_empty()) {
+    if skep_e2e::is_dockerd() {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");

@@ -120,7 +120,7 @@ fn shared_storage(folder: &Path) -> Lab {
 
 #[test]
 fn the_only_writer_of_shared_storage_has_stopped_before_it_is_replaced() {
-    if std::env::var_os("SKEP_E2E_DAEMON").is_some() {
+    if skep_e2e::is_dockerd() {
         return; // dockerd has no such setting, and its host lets the task run.
     }
     let folder = tempfile::tempdir().expect("a folder");
@@ -149,7 +149,7 @@ fn the_only_writer_of_shared_storage_has_stopped_before_it_is_replaced() {
 
 #[test]
 fn the_loss_of_the_managers_stops_no_writer() {
-    if std::env::var_os("SKEP_E2E_DAEMON").is_some() {
+    if skep_e2e::is_dockerd() {
         return; // dockerd has no such setting.
     }
     let folder = tempfile::tempdir().expect("a folder");

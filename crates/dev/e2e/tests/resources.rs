@@ -90,7 +90,7 @@ fn a_container_gets_its_cgroup_parent_and_limits_for_a_disk() {
 #[test]
 fn an_image_is_mounted_read_only_and_outlives_its_name() {
     let lab = Lab::host(&[]);
-    if !lab.speaks(48) {
+    if !lab.can_test(48) {
         return;
     }
     lab.docker(1, "run --name maker busybox mkdir -p /model/weights").ok();

@@ -53,7 +53,7 @@ impl<'a> Unit<'a> {
         let listener = UnixListener::bind(folder.path().join("docker.sock")).expect("a socket");
         let notices = UnixDatagram::bind(folder.path().join("notify")).expect("a socket");
         notices.set_read_timeout(Some(LATER)).expect("a limit");
-        let group = format!("skep-e2e-unit-{}", std::process::id());
+        let group = skep_e2e::unique_name("skep-e2e-unit");
         hierarchies().iter().for_each(|h| std::fs::create_dir_all(h.join(&group)).expect("a control group"));
         // Replaces systemctl, which reports the host's state.
         let systemctl = folder.path().join("systemctl");

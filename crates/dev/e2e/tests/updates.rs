@@ -100,17 +100,17 @@ fn updates_that_fail_and_rollbacks() {
     create(
         &lab,
         "worse",
-        "--rollback-failure-action pause --constraint node.hostname==node1 --mount type=bind,source=/tmp,target=/host",
+        "--rollback-failure-action pause --constraint node.hostname==node1 --mount type=bind,source=/run,target=/host",
     );
     let trap = "test ! -e /host/trap && sleep 1000";
     lab.docker_words(1, &["service", "update", "--args", &format!("sh -c '{trap}'"), "worse"]).ok();
     lab.docker_words(1, &["service", "update", "--env-add", "V=2", "--args", "sleep 1000", "worse"]).ok();
-    lab.on(1, &["touch", "/tmp/trap"]).ok();
+    lab.on(1, &["touch", "/run/trap"]).ok();
     lab.docker(1, "service rollback --detach worse").ok();
     let message = await_state(&lab, "worse", "rollback_paused");
     assert!(message.contains("paused due to failure or early termination of task "), "{message}");
     assert_eq!(running_with(&lab, "worse", "V=2"), 2);
-    lab.on(1, &["rm", "/tmp/trap"]).ok();
+    lab.on(1, &["rm", "/run/trap"]).ok();
 
     // conformance: works | docker service update --update-failure-action continue
     create(&lab, "on", "--update-failure-action continue");

@@ -83,7 +83,7 @@ fn binds_of_services_have_the_requested_propagation_and_access() {
         let said = lab.docker(1, "service ps --no-trunc none").stdout;
         said.contains("invalid mount config for type \"bind\": bind source path does not exist: /nowhere")
     });
-    if !lab.speaks(45) {
+    if !lab.can_test(45) {
         return;
     }
     service.update(

@@ -179,6 +179,9 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             let state = self.kubectl(&["get", "pods,events", "-A", "-o", "wide", "--request-timeout=5s"]);
             eprintln!("--- pods and events\n{}{}", state.stdout, state.stderr);
+            let logs = "for pod in $(kubectl get pods -o name --request-timeout=5s); do
+                timeout 10 kubectl logs --all-containers --prefix --timestamps --tail 30 $pod || true; done";
+            eprintln!("--- the end of the pods' logs\n{}", self.sh(logs).stdout);
         }
     }
 }

@@ -69,7 +69,7 @@ pub(crate) struct World {
 impl World {
     /// Returns `None` on dockerd.
     pub(crate) fn new() -> Option<Self> {
-        if std::env::var("SKEP_E2E_DAEMON").is_ok_and(|daemon| !daemon.is_empty()) {
+        if skep_e2e::is_dockerd() {
             return None;
         }
         let hosts = tempfile::tempdir().expect("a folder");

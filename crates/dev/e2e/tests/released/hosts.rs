@@ -53,7 +53,7 @@ impl Upgrade {
     }
 
     pub(crate) fn with_size(commit: &str, managers: u8, workers: u8) -> Option<(Self, Lab)> {
-        if std::env::var("SKEP_E2E_DAEMON").is_ok_and(|daemon| !daemon.is_empty()) {
+        if skep_e2e::is_dockerd() {
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");

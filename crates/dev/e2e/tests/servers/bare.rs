@@ -4,6 +4,7 @@ use std::net::UdpSocket;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, Ran, client_binary, skep_binary};
@@ -64,7 +65,9 @@ pub(super) fn interrupt(shell: &Shell, command: &str, text: &str) {
     assert!(was_printed, "`{command}` has not printed {text:?}");
 }
 
-/// Gives the servers a name server on this machine. It knows every name, until it is told to know none.
+/// Gives the servers a name server on this machine. It knows every name while the result is true, and ends when that is
+/// dropped.
+#[must_use]
 pub(super) fn name_server(shell: &Shell) -> Arc<AtomicBool> {
     const NO_SUCH_NAME: u8 = 3;
     const TYPE_A: [u8; 4] = [0, 1, 0, 1];
@@ -74,10 +77,12 @@ pub(super) fn name_server(shell: &Shell) -> Arc<AtomicBool> {
         on(shell, host, &format!("echo nameserver {address} >/etc/resolv.conf"));
     }
     let knows_names = Arc::new(AtomicBool::new(true));
-    let knows = knows_names.clone();
+    let switch = Arc::downgrade(&knows_names);
+    socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a time limit");
     std::thread::spawn(move || {
         let mut query = [0; 512];
-        while let Ok((length @ 12.., client)) = socket.recv_from(&mut query) {
+        while let Some(knows) = switch.upgrade() {
+            let Ok((length @ 12.., client)) = socket.recv_from(&mut query) else { continue };
             let mut reply = query[..length].to_vec();
             reply[2..4].copy_from_slice(&[0x81, 0x80]);
             if !knows.load(Ordering::SeqCst) {

@@ -17,7 +17,7 @@ done
 mount --bind "$disk/lib" /var/lib
 if [ ! -d /etc/units ]; then
     rm -rf /usr/bin/skep /usr/local/bin/skep /etc/skep /etc/docker /etc/ufw /usr/bin/systemctl
-    mkdir /etc/units /etc/docker
+    mkdir -p /etc/units /etc/docker /etc/sudoers.d
     install "$laptop/systemctl" /usr/bin/systemctl
     echo "$dockerd/usr/sbin:$dockerd/usr/bin" >/etc/units/path
     echo "{\"cgroup-parent\": \"$group\"}" >/etc/docker/daemon.json

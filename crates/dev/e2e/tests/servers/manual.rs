@@ -106,7 +106,7 @@ fn follow(shell: &Shell, commands: &str) -> String {
 #[test]
 fn the_commands_of_the_readme_work() {
     let Some(shell) = servers(3) else { return };
-    name_server(&shell);
+    let _name_server = name_server(&shell);
     let shown = follow(&shell, &format!("mkdir shop; cd shop\n{}{}", compose_file(), script(README)));
     has(&shown, &["The swarm production is ready", "https://shop.test", "ready to accept connections", "shop_data"]);
 }

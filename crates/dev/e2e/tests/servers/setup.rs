@@ -129,7 +129,7 @@ fn a_swarm_is_ready_only_when_visitors_get_in_and_names_are_found() {
 #[test]
 fn a_lone_manager_gets_another_address_when_the_next_host_cannot_reach_it() {
     let Some(shell) = servers(2) else { return };
-    name_server(&shell);
+    let _name_server = name_server(&shell);
     // Only the first server has this address, and packets to it do not leave the lab.
     on(&shell, 1, "ip address add 10.19.0.5/32 dev eth0");
     for host in [1, 2] {

@@ -11,8 +11,10 @@ volumes: {rows: {labels: {skep.volume.copies: '2'}}}
 #[test]
 fn two_copies_are_refused_without_drbd_and_the_refusal_names_the_package() {
     let Some(swarm) = Swarm::start(&[]) else { return };
-    if swarm.sh("modinfo drbd >/dev/null 2>&1 && command -v drbdsetup || true").ok().contains("drbdsetup") {
-        return;
+    // This machine may have DRBD.
+    let hide = "if program=$(command -v drbdsetup); then mount --bind /dev/null $program; fi";
+    for host in 1..=swarm.lab.size() {
+        swarm.lab.on(host, &["sh", "-ec", hide]).ok();
     }
     swarm.write("compose.yaml", PROJECT);
     let label = "--label skep.volume.copies=2";

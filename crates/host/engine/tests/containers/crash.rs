@@ -139,8 +139,9 @@ async fn a_killed_daemon_loses_no_line() {
     let size = || std::fs::metadata(&log).map_or(0, |m| m.len());
     for round in 0..5 {
         let before = size();
-        let mut daemon = Command::new(std::env::current_exe().unwrap())
+        let mut daemon = tokio::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "crash::child_daemon", "--nocapture"])
+            .kill_on_drop(true)
             .env(DAEMON_FOLDER, host.folder())
             .env(DAEMON_TAG, host.tag())
             .stdout(std::process::Stdio::null())
@@ -149,8 +150,7 @@ async fn a_killed_daemon_loses_no_line() {
             .unwrap();
         // Kills each daemon at another point of its work.
         until("the log grows", || size() > before + 50_000 * round).await;
-        daemon.kill().unwrap();
-        daemon.wait().unwrap();
+        daemon.kill().await.unwrap();
     }
     host.reopen().await;
     assert_eq!(host.engine.inspect(&id).unwrap().state.status, Status::Running);

@@ -1,9 +1,10 @@
 //! A host with only cgroup v2, simulated in a mount namespace. Its groups are real, with or without their controllers.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
 
 use crate::host::Host;
 
@@ -13,6 +14,8 @@ pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 pub(crate) struct V2 {
     controllers: String,
     groups: Vec<PathBuf>,
+    /// These tests take turns, because each ends by switching off the controllers that it has switched on.
+    _turn: File,
 }
 
 impl V2 {
@@ -32,8 +35,16 @@ impl V2 {
     fn enter() -> Self {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
-        mount(c"cgroup2", ROOT, c"cgroup2", MountFlags::empty(), c"").unwrap();
-        Self { controllers: controllers(), groups: Vec::new() }
+        let mounts = std::fs::read_to_string("/proc/thread-self/mounts").unwrap();
+        let mut fields = mounts.lines().map(|line| Vec::from_iter(line.split(' ')));
+        match fields.find(|fields| fields[2] == "cgroup2") {
+            // A new mount would reset the hierarchy's options, such as `nsdelegate`, for the whole machine.
+            Some(present) => mount_bind(present[1], ROOT).unwrap(),
+            None => mount(c"cgroup2", ROOT, c"cgroup2", MountFlags::empty(), c"").unwrap(),
+        }
+        let turn = File::open(ROOT).unwrap();
+        turn.lock().unwrap();
+        Self { controllers: controllers(), groups: Vec::new(), _turn: turn }
     }
 }
 

@@ -8,6 +8,15 @@ use std::time::{Duration, Instant};
 
 use super::*;
 
+/// Binds a port without listening, so that no other test gets it. With `SO_REUSEADDR` on both, a server can listen on it.
+fn reserve_port(host: &str) -> (tokio::net::TcpSocket, u16) {
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(std::net::SocketAddr::new(host.parse().unwrap(), 0)).unwrap();
+    let port = reserved.local_addr().unwrap().port();
+    (reserved, port)
+}
+
 /// A registry process with its own directory. Dropping this value ends it.
 pub(super) struct Registry {
     child: Child,
@@ -23,7 +32,7 @@ impl Registry {
     /// `http` is added to the registry's configuration for HTTP.
     pub(super) fn start_with(host: &str, http: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind((host, 0)).unwrap().local_addr().unwrap().port();
+        let (_reserved, port) = reserve_port(host);
         let address = format!("{host}:{port}");
         let config = dir.path().join("config.yml");
         let text = format!(
@@ -142,7 +151,7 @@ async fn failures_have_dockers_texts_and_leave_nothing_behind() {
         assert_eq!(error.kind(), ErrorKind::NotFound);
         assert!(told.is_empty(), "an error before the stream");
     }
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let (_reserved, port) = reserve_port("127.0.0.1");
     let error = pull(&two.store, &format!("127.0.0.1:{port}/x")).await.0.unwrap_err().to_string();
     assert_eq!(
         error,

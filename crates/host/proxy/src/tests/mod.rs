@@ -9,7 +9,7 @@ mod middlewares;
 mod raw;
 mod routing;
 mod server;
-mod traefik;
+pub(crate) mod traefik;
 mod wire;
 
 use std::collections::BTreeMap;

@@ -43,7 +43,7 @@ fn bytes(text: &str) -> Vec<u8> {
 }
 
 /// The port stays bound, so that no other test gets it. With `SO_REUSEADDR` on both, another program can listen on it.
-pub(super) fn reserve_port() -> (impl Sized, SocketAddr) {
+pub(crate) fn reserve_port() -> (impl Sized, SocketAddr) {
     let reserved = socket().unwrap();
     rustix::net::sockopt::set_socket_reuseaddr(&reserved, true).unwrap();
     rustix::net::bind(&reserved, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).unwrap();

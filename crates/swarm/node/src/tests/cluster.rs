@@ -32,7 +32,7 @@ impl Host {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         // Other test processes use other addresses, because their pids differ in the low bytes.
         let pid = std::process::id();
-        let port = free_port();
+        let port = reserve_port();
         let address = format!("127.{}.{}.{}:{port}", 1 + (pid >> 8) % 250, pid % 250, 1 + number % 250);
         let config = NodeConfig::new(directory.path().join("data"), directory.path().join("run"), name);
         let fake = StandIn::new(name);
@@ -134,8 +134,13 @@ async fn start(config: &NodeConfig, fake: &Arc<StandIn>) -> Node {
     Node { inner: Box::pin(Inner::start_without_host(config.clone(), fake.clone())).await.unwrap() }
 }
 
-fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+/// The port stays bound, so that no other test gets it while its node is down. With `SO_REUSEADDR` on both sockets, the
+/// node can listen on it.
+fn reserve_port() -> u16 {
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    Box::leak(Box::new(reserved)).local_addr().unwrap().port()
 }
 
 /// Starts a manager and the given number of workers.

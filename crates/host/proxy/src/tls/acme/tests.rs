@@ -287,7 +287,8 @@ impl Bind {
     async fn start() -> Self {
         // The package's AppArmor profile lets BIND write there.
         let folder = tempfile::tempdir_in("/var/cache/bind").or_else(|_| tempfile::tempdir()).unwrap();
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let (_reserved, address) = crate::tests::traefik::reserve_port();
+        let port = address.port();
         let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let zone = "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\n";
         write("shop", &format!("{zone}_acme-challenge CNAME hop\nhop CNAME shop.deep.acme.test.\n"));
