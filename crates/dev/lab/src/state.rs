@@ -171,8 +171,8 @@ impl LabFile {
     }
 }
 
-/// Waits until no other lab is being entered in `root`, or removing it. Labs that start at the same time must not choose
-/// the same name or subnet.
+/// Waits until no other lab is creating its folder or removing `root`. Labs that start at the same time must not
+/// choose the same name or subnet.
 pub(crate) fn take_turn(root: &Path) -> Result<File> {
     // Not `root`, which goes with the last lab.
     let folder = root.parent().unwrap_or(root);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 
-/// Binds a port without listening, so that no other test gets it. With `SO_REUSEADDR` on both, a server can listen on it.
+/// Binds a port without listening, so that no other test gets it. A server with `SO_REUSEADDR` can still have it.
 fn reserve_port(host: &str) -> (tokio::net::TcpSocket, u16) {
     let reserved = tokio::net::TcpSocket::new_v4().unwrap();
     reserved.set_reuseaddr(true).unwrap();
