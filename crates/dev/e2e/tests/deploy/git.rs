@@ -35,7 +35,9 @@ pub(super) fn serve(project: &Project<'_>) -> String {
         for stream in listener.incoming().flatten() {
             let input = OwnedFd::from(stream.try_clone().expect("a second descriptor"));
             let mut server = Command::new("git");
-            server.args(["daemon", "--inetd", "--export-all", &folder]).stdin(input).stdout(OwnedFd::from(stream));
+            // Without the limits, it would wait for ever for a host that was killed, and outlive the test.
+            server.args(["daemon", "--inetd", "--export-all", "--init-timeout=20", "--timeout=20", &folder]);
+            server.stdin(input).stdout(OwnedFd::from(stream)).stderr(std::process::Stdio::null());
             server.status().expect("git runs");
         }
     });
