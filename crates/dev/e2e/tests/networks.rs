@@ -263,3 +263,16 @@ fn options_of_networks_are_obeyed_or_refused() {
     lab.docker(1, "service create --detach --no-resolve-image --name web --network chosen busybox sleep 1000").ok();
     lab.await_running("web", 1);
 }
+
+#[test]
+fn a_container_on_its_own_network_asks_the_name_server_that_it_names() {
+    let lab = host();
+    let address = lab.machine_address();
+    let name_server = UdpSocket::bind((address.as_str(), 53)).expect("port 53 is free in the lab's network");
+    name_server.set_read_timeout(Some(SOON)).expect("a time limit");
+    lab.docker(1, "network create own").ok();
+    lab.docker(1, &format!("run -d --network own --dns {address} busybox nslookup intranet.test")).ok();
+    let mut query = [0; 512];
+    let length = name_server.recv(&mut query).expect("the query arrives");
+    assert!(String::from_utf8_lossy(&query[..length]).contains("intranet"), "{:?}", &query[..length]);
+}

@@ -12,6 +12,7 @@ fn one_path_is_listed_read_and_put_back_beside_newer_files() {
     swarm.create("db", "data", "busybox sleep 1d");
     let inside = |script: &str| swarm.sh(&format!("docker exec -w /data db.1 sh -ec \"{script}\"")).ok();
     inside("mkdir -p a/b c; echo old >'a/b/x y'; echo old >a/z; echo old >c/d; ln -s /etc/passwd link");
+    inside("chown 1000:10 a/z; chmod 640 a/z");
     swarm.sh("skep backup now").ok();
     assert_eq!(swarm.sh("skep backup files -q data /a").ok(), "a/b\na/z");
     swarm.sh("skep backup cat data link").fails("no regular file");
@@ -20,6 +21,7 @@ fn one_path_is_listed_read_and_put_back_beside_newer_files() {
     inside("rm -r a/b c; echo new >a/z; echo new >a/later; ln -s $PWD c");
     swarm.sh("skep backup restore -f data --path 'a/b/x y'; skep backup restore -f data --path /a/z").ok();
     assert_eq!(inside("cat a/b/* a/z a/later a/.z.before-restore-*"), "old\nold\nnew\nnew");
+    assert_eq!(inside("stat -c '%u:%g %a' a/z"), "1000:10 640");
     swarm.sh("skep backup restore -f data --path c/d").fails("cannot put c/d in place");
     assert!(!swarm.folder.path().join("d").exists(), "a task's link has led out of the volume");
 }

@@ -144,3 +144,16 @@ fn requests_are_logged_counted_and_traced() {
     swarm.sh("skep proxy set accesslog.filepath=/dev/full requestid=false").ok();
     swarm.soon("get a | grep -c -e name=a -e x-request-id", "1");
 }
+
+#[test]
+fn a_task_learns_its_visitors_address_behind_a_middleware() {
+    let Some(shell) = skep_e2e::shell::Shell::of(Lab::swarm(1, 0)) else { return };
+    let middleware = "-l traefik.http.middlewares.frame.headers.framedeny=true -l skep.http.middlewares=frame";
+    shell
+        .sh(&format!("docker service create -d --name web -l skep.http=http://web.test {middleware} skep/whoami"))
+        .ok();
+    shell.soon("get web.test", "Hostname");
+    let answer = shell.sh("get -i web.test").ok().to_lowercase();
+    assert!(answer.contains("x-frame-options: deny"), "{answer}");
+    assert!(answer.contains(&format!("x-forwarded-for: {}", shell.lab.machine_address())), "{answer}");
+}

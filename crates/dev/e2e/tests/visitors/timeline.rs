@@ -83,3 +83,17 @@ fn the_output_of_builds_and_the_authors_of_changes_are_only_for_those_in_charge(
         );
     }
 }
+
+#[test]
+fn the_logs_of_a_stack_are_cut_at_both_given_times() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let script = "for word in one two three four; do echo $$word; sleep 0.1; done; exec sleep 1d";
+    let shop =
+        Project::new(&shell, "shop", &format!("services: {{app: {{image: busybox, command: sh -c '{script}'}}}}"));
+    shop.deploy(0);
+    shell.soon("skep stack logs shop", "four");
+    let time_of = |word: &str| shell.sh(&format!("skep stack logs shop -t --search {word} | cut -d' ' -f1")).ok();
+    let between =
+        format!("skep stack logs shop --no-log-prefix --since {} --until {}", time_of("two"), time_of("three"));
+    assert_eq!(shell.sh(&between).ok(), "two\nthree");
+}

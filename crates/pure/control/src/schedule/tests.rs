@@ -411,3 +411,18 @@ proptest! {
         prop_assert_eq!(together, alone);
     }
 }
+
+#[test]
+fn memory_that_running_tasks_have_reserved_is_not_given_to_later_ones() {
+    // Its node has 8 GiB.
+    let mut world = World::new(1);
+    let mut create = |name: &str, gibibytes: i64| {
+        let service = world.create(name, |spec| {
+            reserve(0, &[])(spec);
+            spec.task.resources.as_mut().unwrap().reservations.as_mut().unwrap().memory_bytes = gibibytes << 30;
+        });
+        world.settle();
+        world.running(&service).len()
+    };
+    assert_eq!([create("first", 5), create("too-large", 4), create("rest", 3)], [1, 0, 1]);
+}
