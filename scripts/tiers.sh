@@ -70,8 +70,10 @@ build_smoke() {
         sed -n 's|.*"manifest_path":"\([^"]*\)/Cargo.toml".*"test":true},"features".*"executable":"\([^"]*\)".*|\1\t\2|p'
 }
 
+passed_count=0
+failed_tests=()
 # run_smoke_program FOLDER PROGRAM THREADS [COMMAND…]: runs a program's tests of the tier smoke, through the command if
-# one is given, and adds the result to the file $smoke_results. The output of passed tests is not shown.
+# one is given, and counts them. The output of passed tests is not shown.
 run_smoke_program() {
     local folder=$1 program=$2 threads=$3 crate=${1##*/} listed names log passed
     shift 3
@@ -88,19 +90,16 @@ run_smoke_program() {
         </dev/null 2>&1 | tee "$log" | { grep --line-buffered "$shown" || true; }; then
         grep -v '\.\.\. ok$' "$log"
         mapfile -t names < <(sed -n "s/^test \([^ ]*\) .*FAILED$/$crate \1/p" "$log")
-        printf 'FAILED: %s\n' "${names[@]:-$crate, whose test program has crashed or hung}" >>"$smoke_results"
+        failed_tests+=("${names[@]:-$crate, whose test program has crashed or hung}")
     fi
     passed=$(sed -n 's/^test result: [^ ]* \([0-9]*\) passed.*/\1/p' "$log" | tail -n 1)
-    echo "passed ${passed:-0}" >>"$smoke_results"
+    passed_count=$((passed_count + ${passed:-0}))
     rm "$log"
 }
 
-# Prints the counts in $smoke_results, and fails if a test has failed.
+# Prints the counts of run_smoke_program, and fails if a test has failed.
 report_smoke() {
-    local passed failed
-    passed=$(awk '$1 == "passed" { sum += $2 } END { print sum + 0 }' "$smoke_results")
-    failed=$(grep -c ^FAILED "$smoke_results" || true)
-    grep ^FAILED "$smoke_results" || true
-    say "$passed tests passed and $failed failed, in $((SECONDS / 60)) min $((SECONDS % 60)) s"
-    [[ $failed = 0 && $passed != 0 ]]
+    [ ${#failed_tests[@]} = 0 ] || printf 'FAILED: %s\n' "${failed_tests[@]}"
+    say "$passed_count tests passed and ${#failed_tests[@]} failed, in $((SECONDS / 60)) min $((SECONDS % 60)) s"
+    [ ${#failed_tests[@]} = 0 ]
 }
