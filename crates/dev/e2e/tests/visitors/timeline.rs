@@ -87,11 +87,13 @@ fn the_output_of_builds_and_the_authors_of_changes_are_only_for_those_in_charge(
 #[test]
 fn the_logs_of_a_stack_are_cut_at_both_given_times() {
     let Some(shell) = swarm(1, 0) else { return };
-    let script = "for word in one two three four; do echo $$word; sleep 0.1; done; exec sleep 1d";
-    let shop =
-        Project::new(&shell, "shop", &format!("services: {{app: {{image: busybox, command: sh -c '{script}'}}}}"));
+    let shop = Project::new(&shell, "shop", "services: {app: {image: busybox, command: sleep 1d}}");
     shop.deploy(0);
-    shell.soon("skep stack logs shop", "four");
+    // Lines that the daemon reads together have the same time.
+    for word in ["one", "two", "three", "four"] {
+        shop.inside("app", &format!("echo {word} >/proc/1/fd/1"));
+        shell.soon("skep stack logs shop --no-log-prefix 2>/dev/null", word);
+    }
     let time_of = |word: &str| shell.sh(&format!("skep stack logs shop -t --search {word} | cut -d' ' -f1")).ok();
     let between =
         format!("skep stack logs shop --no-log-prefix --since {} --until {}", time_of("two"), time_of("three"));
