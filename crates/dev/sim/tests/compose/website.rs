@@ -38,7 +38,7 @@ const DEPLOY_LIMIT: Duration = Duration::from_mins(10);
 const BAD_GATEWAY: u16 = 502;
 const UNAVAILABLE: u16 = 503;
 
-/// One host, whose stack has its route in the service `web`.
+/// A swarm of one host. Its stack has its route in the service `web`.
 pub(crate) struct Website {
     pub(crate) swarm: Swarm,
     checks: Visitor,
