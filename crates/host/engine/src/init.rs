@@ -3,6 +3,7 @@
 
 use std::ffi::CString;
 use std::io::{BufRead, Read, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use nix::sys::signal::{SigSet, Signal};
@@ -16,6 +17,15 @@ const NOT_FOUND: u8 = 127;
 const NOT_RUNNABLE: u8 = 126;
 /// Takes the place of `--` before a command that may have a secret, which must not get into the log.
 pub(crate) const PRIVATE: &str = "--private";
+
+/// Returns the file to mount for `program`. An upgrade may have replaced the file behind `/proc/self/exe`. A deleted
+/// file cannot be mounted, so the new one is taken.
+pub(crate) fn file_of(program: &Path) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(program).or_else(|error| {
+        let former = std::fs::read_link(program).unwrap_or_default();
+        former.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or(Err(error), std::fs::canonicalize)
+    })
+}
 
 /// Must be called before any thread is started.
 pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
@@ -98,5 +108,24 @@ fn reap(child: Pid) -> Option<u8> {
         if pid == child {
             code = u8::try_from(ended & 0xff).ok();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+
+    use super::*;
+
+    #[test]
+    fn the_init_is_found_after_an_upgrade_has_replaced_the_program() {
+        let folder = tempfile::tempdir().unwrap();
+        let installed = folder.path().canonicalize().unwrap().join("skep");
+        let running = std::fs::File::create(&installed).unwrap();
+        let link = PathBuf::from(format!("/proc/self/fd/{}", running.as_raw_fd()));
+        std::fs::remove_file(&installed).unwrap();
+        assert!(file_of(&link).is_err());
+        std::fs::write(&installed, "new").unwrap();
+        assert_eq!(file_of(&link).unwrap(), installed);
     }
 }

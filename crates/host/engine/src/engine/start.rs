@@ -482,7 +482,7 @@ impl Preparation {
         let mut args = vec![record.path.clone()];
         args.extend(record.args.iter().cloned());
         if host.init.unwrap_or(self.engine.inner.config.containers.init) {
-            let exe = std::fs::canonicalize(&self.engine.inner.config.init_exe)
+            let exe = crate::init::file_of(&self.engine.inner.config.init_exe)
                 .map_err(EngineError::file("failed to find", &self.engine.inner.config.init_exe))?;
             self.mounts.push(SpecMount::bind("/sbin/docker-init", exe, "rprivate", true));
             let separator = if values::has_secret_command(&record) { crate::init::PRIVATE } else { "--" };
