@@ -2,10 +2,12 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use hyper::StatusCode;
 use skep_api::backup::{KeyChange, SetTargetRequest, TargetSet};
 use skep_api::volume_home::Effect;
 use skep_model::backup::{RecoveryKey, check_word};
@@ -146,7 +148,7 @@ async fn change_key(daemon: &Daemon) -> anyhow::Result<()> {
     daemon.announce()?;
     let key = RecoveryKey::new(rand::random());
     let request = KeyChange { recovery_key: key.printable().expose().to_owned() };
-    let answer = Api::of(daemon)?.call_patiently::<TargetSet>("PUT", &format!("{TARGET}/key"), &request).await;
+    let answer = put_key_when_idle(&Api::of(daemon)?, &request).await;
     let TargetSet { warnings, .. } = answer.map_err(|error| match refusal(&error) {
         Some(status) if status.is_client_error() => error,
         _ => error.context(format!("the key may be {} now: run this command again", request.recovery_key)),
@@ -154,6 +156,22 @@ async fn change_key(daemon: &Daemon) -> anyhow::Result<()> {
     eprintln!("All backups have the new recovery key. Keep it outside the swarm: it is shown only now.");
     consent::explain(&warnings);
     hand_over(&key)
+}
+
+async fn put_key_when_idle(api: &Api, request: &KeyChange) -> anyhow::Result<TargetSet> {
+    const PAUSE: Duration = Duration::from_secs(1);
+    let mut has_told = false;
+    loop {
+        match api.call_patiently("PUT", &format!("{TARGET}/key"), request).await {
+            Err(error) if refusal(&error) == Some(StatusCode::CONFLICT) => {
+                if !std::mem::replace(&mut has_told, true) {
+                    eprintln!("Waiting until the target is idle: `skep backup status` shows its work.");
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+            answer => return answer,
+        }
+    }
 }
 
 /// The daemon never sends the key again, so it must reach the user even if a disk is full.

@@ -16,6 +16,8 @@ pub enum Denied {
     Invalid(String),
     /// A bad request that is answered without a gRPC code (400).
     BadRequest(String),
+    /// The same request is admitted once some work has ended (409).
+    Busy(String),
     /// A deploy names an image that is not there, or not yet (400).
     MissingImage(String),
     /// Another error of swarmkit, with the status that moby gives it.
@@ -51,6 +53,7 @@ impl Denied {
         match self {
             Self::Forbidden(text) => Self::Forbidden(named(&text)),
             Self::Invalid(text) | Self::BadRequest(text) | Self::Rpc { text, .. } => Self::BadRequest(named(&text)),
+            Self::Busy(text) => Self::Busy(named(&text)),
             Self::MissingImage(text) => Self::MissingImage(named(&text)),
             Self::Lookup(error) => Self::BadRequest(named(&error)),
             Self::Store(_) | Self::NotImplemented(_) | Self::Internal(_) | Self::NoSwarm | Self::Lacks(_) => self,

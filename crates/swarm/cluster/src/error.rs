@@ -73,6 +73,9 @@ pub enum NodeError {
     Forbidden(String),
     #[error("{0}")]
     Gone(String),
+    /// The same request succeeds once some work has ended.
+    #[error("{0}")]
+    Busy(String),
     /// The cause is in the text, because logs and replies to other nodes have only that.
     #[error("cannot {operation} {path}: {cause}")]
     File { operation: &'static str, path: PathBuf, cause: io::Error },
@@ -106,7 +109,7 @@ impl NodeError {
             Self::NotFound { .. } => ErrorKind::NotFound,
             Self::Refused { kind, .. } => *kind,
             Self::Store(refused) => refused.kind(),
-            Self::NotLocked => ErrorKind::Conflict,
+            Self::NotLocked | Self::Busy(_) => ErrorKind::Conflict,
             Self::InvalidUnlockKey => ErrorKind::Unauthorized,
             Self::NotImplemented(_) => ErrorKind::NotImplemented,
             Self::Forbidden(_) => ErrorKind::Forbidden,

@@ -109,7 +109,9 @@ pub(crate) fn change_key(request: &Request<'_>, key: &RecoveryKey) -> Result<Adm
     if targets.iter().any(|(_, target)| target.key == *key) {
         return Err(Denied::BadRequest("that is the present recovery key".to_owned()));
     }
-    targets.iter().try_for_each(|(slot, _)| check_idle(view, *slot, "change the key of"))?;
+    if let Some(name) = targets.iter().find_map(|(slot, _)| volume_in_work(view, *slot)) {
+        return Err(Denied::Busy(format!("the backup target is in use for {name}: try again when that has ended")));
+    }
     if !request.facts.has_added_key {
         return Err(Denied::Lacks(Errand::AddRecoveryKey(key.clone())));
     }
@@ -192,10 +194,14 @@ fn left_behind(old: &BackupTarget) -> String {
 }
 
 /// An upkeep that nobody waits for does not count: the leader ends it with its target.
-fn check_idle(view: &View, slot: TargetSlot, verb: &str) -> Result<()> {
+fn volume_in_work(view: &View, slot: TargetSlot) -> Option<String> {
     let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !matches!(run.work, Work::Upkeep(_)));
     let mut under_way = view.all::<BackupRun>().filter(|run| counts(run.spec) && !run.status.stage.has_ended());
-    match under_way.find_map(|run| run.spec.work.volumes().pop_first()) {
+    under_way.find_map(|run| run.spec.work.volumes().pop_first().map(str::to_owned))
+}
+
+fn check_idle(view: &View, slot: TargetSlot, verb: &str) -> Result<()> {
+    match volume_in_work(view, slot) {
         Some(name) => Err(Denied::BadRequest(format!(
             "cannot {verb} the backup target while it is in use for {name}: wait, or run `skep volume cancel {name}`"
         ))),

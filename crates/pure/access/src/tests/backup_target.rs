@@ -1,6 +1,6 @@
 //! Setting and removing the backup target.
 
-use skep_model::backup::{BackupRun, BackupTarget, Retention, TargetSlot, Work};
+use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, TargetSlot, Work};
 use skep_model::resource::{ONLY, Resource};
 
 use super::backups::{back_up, with_target};
@@ -70,6 +70,8 @@ fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
     swarm.ask(ADMIN, &back_up(&[DATA])).unwrap();
     swarm.refuses(&Intent::RemoveBackupTarget(TargetSlot::First), "in use for shop_data");
     swarm.refuses(&set("/other", |_| ()), "in use for shop_data");
+    let new_key = Intent::ChangeRecoveryKey(RecoveryKey::new([9; 32]));
+    assert!(matches!(swarm.ask(ADMIN, &new_key), Err(Denied::Busy(_))));
     swarm.ask(ADMIN, &set("/backups", |wish| wish.schedule = "@hourly".into())).unwrap();
     swarm.end_runs();
     let told = swarm.ask(ADMIN, &Intent::RemoveBackupTarget(TargetSlot::First)).unwrap().reply.warnings.join(" ");
