@@ -325,6 +325,8 @@ async fn print_restored(api: &Api, node_id: &str) {
     println!("Swarm restored: this node ({node_id}) is its only manager.");
     println!("To add others, run 'docker swarm join-token manager' (or worker) and follow the instructions.");
     println!("Accounts and tokens are those of the backup: revoke again what you have revoked since.");
+    println!("Unless this host was managing that swarm, so are the join tokens and the root certificate.");
+    println!("A worker that has a later root must leave the swarm and join again.");
     for kind in ["account", "token"] {
         let rows: Vec<serde_json::Value> = api.get(&format!("/skep/{kind}s")).await.unwrap_or_default();
         let names = Vec::from_iter(rows.iter().filter_map(|row| row["Name"].as_str())).join(", ");

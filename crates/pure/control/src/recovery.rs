@@ -10,6 +10,7 @@ use skep_model::backup::{
     BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
     Target, TargetSlot, Work,
 };
+use skep_model::cluster::{Cluster, ClusterSpec};
 use skep_model::constraint::{Constraint, STANDS_IN_LABEL};
 use skep_model::id::base36_25;
 use skep_model::node::{Availability, Node, NodeState, NodeStatus, Role};
@@ -31,6 +32,8 @@ pub struct Restorer {
     pub hostname: String,
     pub address: IpAddr,
     pub is_production: bool,
+    /// The swarm that this host manages until the restore.
+    pub replaced: Option<Cluster>,
     /// `None` for a backup in a file.
     pub source: Option<Source>,
     pub now: Timestamp,
@@ -89,9 +92,10 @@ pub struct Prepared {
 pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Result<Prepared, Refused> {
     // Such a swarm has no target, schedule or branch, and its workers may be unable to follow a newer format.
     if !old.is_converted() {
-        let batch = old.in_stored_form(Batch::new(restorer.now, end_sessions(old, ids)))?;
+        let changes = [end_sessions(old, ids), keep_authority(old, restorer)].concat();
+        let batch = old.in_stored_form(Batch::new(restorer.now, changes))?;
         let view = if batch.changes.is_empty() { old.clone() } else { applied(old, &batch)? };
-        return Ok(Prepared { view, plan: revived_access(old, restorer.now) });
+        return Ok(Prepared { view, plan: revived_access(old, restorer) });
     }
     let until = restorer.source.as_ref().map_or(restorer.now, |source| source.last_moment(restorer.now));
     let mut lineage = old.lineage().successor(base36_25(ids.next_id()), until);
@@ -113,9 +117,10 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
     }
     draft.drop_work_under_way();
     draft.changes.extend(end_sessions(old, ids));
+    draft.changes.extend(keep_authority(old, restorer));
     let Draft { mut recovery, mut changes, mut plan, .. } = draft;
     recovery.holds_tasks = recovery.is_fetching();
-    plan.extend(revived_access(old, restorer.now));
+    plan.extend(revived_access(old, restorer));
     plan.extend(recovery.missing.iter().map(|sentence| format!("MISSING: {sentence}")));
     changes.push(old.put(Resource::new(ONLY, recovery)));
     let batch = Batch::new(restorer.now, changes).needing(Format::THIRD);
@@ -138,8 +143,28 @@ fn end_sessions(old: &View, ids: &mut dyn IdSource) -> Vec<Change> {
     old.all::<OpenSession>().filter_map(|session| old.delete::<OpenSession>(session.name)).chain(new_key).collect()
 }
 
+/// Returns the backup's swarm as it is today, if the restoring host manages it.
+fn present_cluster<'a>(old: &View, restorer: &'a Restorer) -> Option<&'a Cluster> {
+    restorer.replaced.as_ref().filter(|present| old.cluster().is_some_and(|saved| saved.id == present.id))
+}
+
+/// A swarm keeps its root certificate and join tokens. Its workers trust no earlier root, and a colleague who has left
+/// may know it.
+fn keep_authority(old: &View, restorer: &Restorer) -> Vec<Change> {
+    let Some((saved, present)) = old.cluster().zip(present_cluster(old, restorer)) else { return Vec::new() };
+    let ClusterSpec { force_rotate, external_cas, .. } = present.spec.clone();
+    vec![
+        Change::SetClusterSpec(Box::new(ClusterSpec { force_rotate, external_cas, ..saved.spec.clone() })),
+        Change::SetRootCa { root_ca: present.root_ca.clone(), at: present.root_rotated_at },
+        Change::SetJoinTokens(present.join_tokens.clone()),
+    ]
+}
+
 /// The backup does not know which accounts and tokens were removed after it, so the user is shown all.
-fn revived_access(old: &View, now: Timestamp) -> Vec<String> {
+fn revived_access(old: &View, restorer: &Restorer) -> Vec<String> {
+    const OLD_AUTHORITY: &str = "The root certificate and the join tokens are the backup's. If they were rotated since, \
+        run `docker swarm ca --rotate` again, and let the hosts that are left join again.";
+    let now = restorer.now;
     let tokens = old.all::<Token>().filter(|token| token.spec.expires_at.is_none_or(|end| now < end));
     let tokens = Vec::from_iter(tokens.map(|token| format!("{} ({})", token.name, token.spec.role)));
     let accounts =
@@ -149,7 +174,7 @@ fn revived_access(old: &View, now: Timestamp) -> Vec<String> {
         let names = names.join(", ");
         format!("These {kind}s work again, also if they were removed since: {names}. `skep {kind} rm` ends one.")
     });
-    sentences.collect()
+    sentences.chain(present_cluster(old, restorer).is_none().then(|| OLD_AUTHORITY.to_owned())).collect()
 }
 
 struct Draft<'a> {

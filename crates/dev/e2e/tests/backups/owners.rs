@@ -70,7 +70,10 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     swarm.await_upkeep("data");
     swarm.sh("skep token rm leaver; cp key old").ok();
     for _ in 0..2 {
-        swarm.soon("skep backup target change-key >new && mv new key", "All backups have the new recovery key");
+        swarm.says(
+            "skep backup now --detach; skep backup target change-key >new && mv new key",
+            "All backups have the new recovery key",
+        );
     }
     swarm.sh("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now").ok();
     swarm.restic("--no-lock --repo $PWD/target", "data", "check --read-data");
@@ -85,6 +88,7 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     }
     let earlier = format!("{} key --snapshot {state}", recover("target"));
     swarm.says(&format!("{earlier} --dry-run"), "These tokens work again, also if they were removed since: leaver");
+    swarm.says(&format!("{earlier} --dry-run"), "the join tokens are the backup's");
     swarm.says(
         &format!("{earlier} --advertise-addr $NODE2 --production --force; docker exec db.1 cat /data/rows"),
         "monday",

@@ -79,6 +79,18 @@ fn sessions_are_listed_and_ended_but_not_by_another_user() {
 }
 
 #[test]
+fn a_restore_on_the_manager_keeps_a_rotated_root_and_its_workers() {
+    let Some(shell) = swarm(1, 1) else { return };
+    shell.sh("skep swarm backup state; docker swarm ca --rotate").ok();
+    let authority = "docker swarm ca; docker swarm join-token --quiet worker";
+    let rotated = shell.sh(authority).ok();
+    shell.sh("skep swarm restore --force state").ok();
+    assert_eq!(shell.sh(authority).ok(), rotated);
+    shell.sh("docker service create --detach --name web --constraint node.role==worker skep/whoami").ok();
+    shell.lab.await_running("web", 1);
+}
+
+#[test]
 fn a_restore_brings_no_revoked_session_back() {
     let Some(shell) = swarm(1, 0) else { return };
     let (_, session) = sign_in(&shell, 1, json!({}));

@@ -69,6 +69,7 @@ impl Inner {
             hostname: self.config.hostname.get(),
             address: advertise.ip(),
             is_production: request.is_production,
+            replaced: self.manager().ok().and_then(|manager| manager.view().cluster().map(|it| (**it).clone())),
             source,
             now: crate::clock::now(),
         };
