@@ -64,6 +64,9 @@ pub(crate) async fn run(api: &Api, mut command: PodCommand) -> anyhow::Result<()
         PodCommand::Ls { service, all, list } => {
             let path = format!("{PODS}?all={all}&service={}", escaped(service.as_deref().unwrap_or("")));
             let rows: Vec<PodContainerRow> = api.get(&path).await?;
+            if let Some(service) = service.filter(|_| rows.is_empty() && list.is_for_people()) {
+                eprintln!("{service} has no pod that has started: `docker service ps {service}` lists its tasks.");
+            }
             list.print(&["Name", "Role", "Node", "State", "Restarts", "Image", "Reason"], rows)
         }
         PodCommand::Logs(asked) => logs(api, asked).await,

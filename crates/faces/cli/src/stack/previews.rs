@@ -12,7 +12,7 @@ use super::{path, removal};
 use crate::api::Api;
 use crate::format::List;
 use crate::output::{Line, to_stderr, to_stdout};
-use crate::{complete, consent};
+use crate::{complete, consent, names};
 
 #[derive(Subcommand)]
 pub enum PreviewCommand {
@@ -91,7 +91,10 @@ pub(super) fn are_off(stack: &str) -> String {
 
 async fn fetch(api: &Api, stack: &str) -> anyhow::Result<PreviewList> {
     let list: PreviewList = api.get(&route(stack)).await?;
-    ensure!(list.settings.is_some(), are_off(stack));
+    if list.settings.is_none() {
+        ensure!(names::is_stack(api, stack).await, "there is no stack {stack}: see `skep stack ls`");
+        bail!(are_off(stack));
+    }
     Ok(list)
 }
 

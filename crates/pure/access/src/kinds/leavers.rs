@@ -127,7 +127,7 @@ fn keys_seen_by(view: &View, role: &Role) -> Vec<(String, String)> {
     for (name, stack) in BTreeMap::from_iter(files.map(|secret| (secret.plain_name(), secret.labels.get(STACK_LABEL))))
     {
         let how = match stack.filter(|stack| view.get::<Stack>(stack).is_some()) {
-            Some(stack) => format!("change its file or variable, and run `skep deploy -p {stack}`"),
+            Some(stack) => format!("change its file or variable, and run `skep deploy` in the folder of {stack}"),
             None => format!("`skep secret set {name} FILE`"),
         };
         keys.push((format!("the secret {name}"), how));
@@ -150,7 +150,7 @@ fn keys_in_variables(view: &View) -> Vec<(String, String)> {
     }
     let keys = by_stack.into_iter().map(|(stack, names)| {
         let what = format!("{} in the environment of {stack}", Vec::from_iter(names).join(", "));
-        (what, format!("change .env or the Compose file, and run `skep deploy -p {stack}`"))
+        (what, "change .env or the Compose file, and run `skep deploy` in the project's folder".to_owned())
     });
     keys.collect()
 }

@@ -68,6 +68,7 @@ fn a_secret_that_is_set_makes_a_revision_that_can_be_rolled_back() {
     forbidden(swarm.ask("operator:bank", &setting("shop_password", "one")));
 
     let reply = swarm.admit(&caller(ADMIN), &setting("shop_password", "two")).unwrap().reply;
+    assert!(reply.warnings.join(" ").contains("a deploy of shop takes the value from there"), "{:?}", reply.warnings);
     assert_eq!(
         (reply.version.as_str(), reply.services),
         ("shop_password.v2", vec!["shop_db".into(), "bank_web".into()])
