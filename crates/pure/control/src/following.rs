@@ -115,6 +115,8 @@ pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
         Look::Unchanged => read,
         Look::Waiting => old.clone(),
         Look::Accepted { commit } => GitStatus { commit: commit.clone(), refusal: String::new(), ..read },
+        // Whoever has asked for another look during this one may have mended the cause, as by setting a variable.
+        Look::Refused { .. } if old.is_asked => read,
         Look::Refused { commit, reason } => GitStatus { commit: commit.clone(), refusal: cut(reason), ..read },
         // An error of git may name the time that it waited.
         Look::Failed { reason } | Look::Postponed { reason, .. }
@@ -214,6 +216,12 @@ mod tests {
         };
         let times = [next(false, None), next(false, Some(90)), next(true, Some(100)), next(false, Some(999))];
         assert_eq!(times, [100, 150, 101, 100].map(Timestamp::from_secs));
+    }
+
+    #[test]
+    fn a_commit_is_tried_again_if_somebody_has_asked_for_a_look_during_its_refusal() {
+        let asked = GitStatus { is_asked: true, ..GitStatus::default() };
+        assert_eq!(status_after(&asked, &Look::Refused { commit: "a".into(), reason: "x".into() }), asked);
     }
 
     #[test]

@@ -202,13 +202,14 @@ fn follow(view: &View, preview: &str, production: &GitSource, branch: &str, push
     (!is_same).then(|| view.put(Resource::with_status(preview, source, status).owned_by(Some(owner))))
 }
 
-/// Has the refused commits tried again that a change of this stack's variables may help.
+/// Has the commits tried again that a change of this stack's variables may help, also those whose try is under way.
 pub(crate) fn retry_refused(view: &View, stack: &str) -> Vec<Change> {
     let Some(changed) = view.as_preview(stack) else { return Vec::new() };
     let is_reached = |name: &str| name == stack || (changed.name == ALL && view.get::<Stack>(name).is_none());
     let previews = view.previews_of(changed.production).filter(|preview| is_reached(preview.name));
-    let refused = previews
-        .filter_map(|preview| view.get::<GitSource>(preview.name))
-        .filter(|source| !source.status.refusal.is_empty());
-    refused.map(|source| view.put(source.with_status(GitStatus { is_asked: true, ..GitStatus::default() }))).collect()
+    let asked = previews.filter_map(|preview| view.get::<GitSource>(preview.name)).map(|source| {
+        let status = if source.status.refusal.is_empty() { source.status.clone() } else { GitStatus::default() };
+        view.put(source.with_status(GitStatus { is_asked: true, ..status }))
+    });
+    asked.collect()
 }
