@@ -13,6 +13,7 @@ use skep_os::locked;
 
 use crate::error::{Error, Result};
 use crate::job::{Phase, Progress};
+use crate::losses;
 use crate::repository::Session;
 use crate::snapshot::Archived;
 use crate::watch::Watch;
@@ -53,11 +54,13 @@ pub(crate) enum Parent<'a> {
 pub(crate) fn archive(session: &Session, pass: Pass) -> Result<Archived> {
     let watch = &session.backend.watch;
     watch.update(|progress| *progress = Progress { phase: pass.phase, ..Progress::default() });
+    let is_first_pass = !matches!(pass.parent, Parent::Pass(_));
+    let parent = if is_first_pass && has_broken_parent(session)? { Parent::None } else { pass.parent };
     let indexed = session.checked(session.rustic()?.to_indexed_ids())?;
     let mut options = BackupOptions::default();
     // rustic_core 0.13 has this option inverted: it compares inodes only if it is set.
     options.parent_opts.ignore_inode = true;
-    match pass.parent {
+    match parent {
         Parent::None => options.parent_opts.force = true,
         Parent::Newest => options.parent_opts.group_by = "paths".parse().ok(),
         Parent::Pass(earlier) => options.parent_opts.parents = vec![earlier.file.id.to_hex().to_string()],
@@ -81,6 +84,16 @@ pub(crate) fn archive(session: &Session, pass: Pass) -> Result<Archived> {
         continue_from(&mut file, &earlier.file);
     }
     Ok(Archived { file, room: room.load(Ordering::Relaxed) })
+}
+
+/// Hides lost data, so that it is sent again. rustic_core would keep an unchanged folder of the last snapshot, also if
+/// that folder's own entry is lost.
+fn has_broken_parent(session: &Session) -> Result<bool> {
+    if !losses::hide(session)? {
+        return Ok(false);
+    }
+    let newest = session.snapshots()?.snapshots.pop().map(|snapshot| snapshot.id);
+    Ok(!losses::broken(session, &newest)?.is_empty())
 }
 
 /// Makes two passes look like one backup.

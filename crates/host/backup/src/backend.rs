@@ -2,6 +2,7 @@
 //!
 //! Every change passes here, so this is where a job that has failed or lost its lock is stopped.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
@@ -38,6 +39,12 @@ pub(crate) struct Backend {
     indexes: Mutex<Option<Vec<(Id, u32)>>>,
     /// The index files, as the job has first listed them.
     first_indexes: OnceLock<Vec<(Id, u32)>>,
+    /// The index files that name a lost pack, as they are without it. See `losses.rs`.
+    mended_indexes: Mutex<HashMap<Id, Bytes>>,
+    /// The path of one such pack.
+    lost_pack: OnceLock<String>,
+    /// The snapshots on which a prune acts.
+    settled_snapshots: OnceLock<Vec<Id>>,
     uploads: Uploads,
 }
 
@@ -55,6 +62,9 @@ impl Backend {
             files: FileCache::default(),
             indexes: Mutex::default(),
             first_indexes: OnceLock::new(),
+            mended_indexes: Mutex::default(),
+            lost_pack: OnceLock::new(),
+            settled_snapshots: OnceLock::new(),
             uploads: Uploads::new(watch),
         }
     }
@@ -189,6 +199,29 @@ impl Backend {
         self.store.files(&folder)?.iter().try_for_each(|draft| self.store.remove(&format!("{folder}/{}", draft.name)))
     }
 
+    /// Has the job read `content` in place of an index file that names the lost `pack`.
+    pub(crate) fn mend_index(&self, id: Id, content: Vec<u8>, pack: &Id) {
+        self.lost_pack.get_or_init(|| self.path(FileType::Pack, pack));
+        locked(&self.mended_indexes).insert(id, content.into());
+    }
+
+    pub(crate) fn lost_pack(&self) -> Option<&str> {
+        self.lost_pack.get().map(String::as_str)
+    }
+
+    /// Puts the mended index files in the place of the target's. It needs the exclusive lock.
+    pub(crate) fn store_mended_indexes(&self) -> Result<()> {
+        let mended = std::mem::take(&mut *locked(&self.mended_indexes));
+        mended.into_iter().try_for_each(|(id, content)| {
+            self.add(FileType::Index, content.into())?;
+            self.delete(FileType::Index, &id)
+        })
+    }
+
+    pub(crate) fn settle_snapshots(&self, ids: Vec<Id>) {
+        self.settled_snapshots.get_or_init(|| ids);
+    }
+
     pub(crate) fn set_locked_until(&self, end: Timestamp) {
         *locked(&self.locked_until) = Some(end);
     }
@@ -215,6 +248,9 @@ impl Backend {
         if error.is_incorrect_password() {
             return Error::new(ErrorKind::WrongKey, "the key does not open the repository");
         }
+        if let Some(pack) = self.lost_pack() {
+            return Error::damaged(format!("{pack} is missing"));
+        }
         let text = error.display_log();
         let text = text.trim_start_matches("Error: ").split(" (kind: ").next().unwrap_or_default();
         Error::damaged(text.trim_end_matches('.').replace('\n', " "))
@@ -235,6 +271,10 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        if let Some(ids) = self.settled_snapshots.get().filter(|_| kind == FileType::Snapshot) {
+            // rustic_core has no use for the size of a snapshot.
+            return Ok(ids.iter().map(|id| (*id, 0)).collect());
+        }
         if kind != FileType::Index || locked(&self.locked_until).is_none() {
             return self.noting(self.ids(kind));
         }
@@ -245,6 +285,9 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        if let Some(mended) = locked(&self.mended_indexes).get(id).filter(|_| kind == FileType::Index) {
+            return Ok(mended.clone());
+        }
         let provisional = locked(&self.provisional).clone();
         match provisional {
             Some((held, content)) if kind == FileType::Snapshot && held == *id => Ok(content),

@@ -7,8 +7,9 @@ use skep_model::backup::{IMAGES, RecoveryKey, Target};
 use skep_os::locked;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::{Outcome, Repository};
+use crate::job::{Listing, Outcome, Repository};
 use crate::lock::{Access, Lock};
+use crate::losses;
 use crate::repository::Session;
 use crate::store::{Store, check_repository_name, has_repository, repositories};
 use crate::watch::Watch;
@@ -53,7 +54,8 @@ pub(crate) fn list(
     let read_all = || {
         while let Some(name) = next() {
             let session = Session::open(store.clone(), &Repository::new(key, &name), watch);
-            let listing = session.and_then(|session| session.snapshots());
+            let listing =
+                session.and_then(|session| if name == IMAGES { whole_images(&session) } else { session.snapshots() });
             let listing = listing.map_err(|error| error.in_job(&format!("list the snapshots of {name} in {target}")));
             locked(&listings).insert(name, listing);
         }
@@ -66,4 +68,14 @@ pub(crate) fn list(
     watch.check()?;
     let repositories = std::mem::take(&mut *locked(&listings));
     Ok(Outcome::Catalog { repositories })
+}
+
+/// An image is saved only once. One whose data is lost counts as absent, so that the next backup saves it again.
+fn whole_images(session: &Session) -> Result<Listing> {
+    let mut listing = session.snapshots()?;
+    if losses::hide(session)? {
+        let broken = losses::broken(session, listing.snapshots.iter().map(|snapshot| &snapshot.id))?;
+        listing.snapshots.retain(|snapshot| !broken.contains(&snapshot.id));
+    }
+    Ok(listing)
 }

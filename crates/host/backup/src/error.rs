@@ -27,6 +27,8 @@ pub enum ErrorKind {
     /// The target refused the credentials, or is read-only.
     Denied,
     Full,
+    /// The bucket has moved data to a storage class from which it cannot be read.
+    Archived,
     WrongKey,
     NoRepository,
     NoSnapshot,
@@ -63,6 +65,9 @@ impl ErrorKind {
             Self::Unavailable | Self::Unreachable => "check that the target exists and that this host reaches it",
             Self::Denied => "check the target's credentials and permissions",
             Self::Full => "make room on the target",
+            Self::Archived => {
+                "a lifecycle rule has moved data to an archive class; remove that rule, and move the objects back"
+            }
             Self::WrongKey => {
                 "use the newest recovery key of this target. A swarm takes it by `skep backup target set URL --recovery-key-file FILE`"
             }

@@ -1,26 +1,32 @@
 //! Removes expired snapshots, and then the data that no snapshot uses.
+//!
+//! A prune deletes the data of every snapshot that it does not see. So it acts on one listing, which it has checked.
 
-use rustic_core::{FileType, LimitOption, PruneOptions};
+use rustic_core::repofile::SnapshotId;
+use rustic_core::{FileType, Id, LimitOption, PruneOptions, PrunePlan};
 use skep_model::backup::Retention;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::job::{Listing, Outcome, Phase};
 use crate::lock::{Access, Lock};
+use crate::losses;
 use crate::repository::Session;
+use crate::store::DRAFTS;
 
 pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep: &[String]) -> Result<Outcome> {
+    losses::check_is_readable(session)?;
     // An exclusive lock that cannot be removed would stop the next backup.
-    for folder in ["locks", "snapshots"] {
-        match session.backend.store.remove(&format!("{}/{folder}/probe", session.backend.name)) {
-            Err(error) if error.kind == ErrorKind::Denied => return Ok(Outcome::AppendOnly),
-            other => other?,
-        }
+    match try_to_delete(session) {
+        Err(error) if error.kind == ErrorKind::Denied => return Ok(Outcome::AppendOnly),
+        other => other?,
     }
     let lock = Lock::take(session, Access::Exclusive)?;
     let Listing { mut snapshots, damaged } = session.snapshots()?;
     if let Some(id) = damaged.first() {
         return Err(Error::damaged(format!("snapshot {id} cannot be decrypted")));
     }
+    let listed = snapshots.iter().map(|snapshot| snapshot.id.parse()).collect();
+    settle_listing(session, session.checked(listed)?, keep)?;
     let expired = retention.expired(&snapshots, owner, keep, skep_os::clock::now());
     let removed: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
 
@@ -31,17 +37,59 @@ pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep
     options.max_repack = LimitOption::Unlimited;
     // Blobs are copied as they are, without being decrypted.
     options.fast_repack = true;
-    options.ignore_snaps = session.checked(removed.iter().map(|id| id.parse()).collect())?;
-    // The plan fails if a snapshot that stays lacks a pack, so it is made before anything is removed.
-    let rustic = session.rustic()?;
-    let plan = session.checked(rustic.prune_plan(&options))?;
+    options.ignore_snaps = session.checked(removed.iter().map(|id| id.parse::<SnapshotId>()).collect())?;
+    snapshots.retain(|snapshot| !removed.contains(&snapshot.id));
+    let plan = plan(session, &options, &Vec::from_iter(snapshots.iter().map(|snapshot| snapshot.id.clone())))?;
     lock.confirm()?;
     for id in &options.ignore_snaps {
-        session.backend.delete(FileType::Snapshot, id)?;
+        match session.backend.delete(FileType::Snapshot, id) {
+            Err(error) if error.kind == ErrorKind::Denied => return Ok(Outcome::AppendOnly),
+            other => other?,
+        }
     }
     session.backend.remove_drafts()?;
-    session.checked(rustic.prune(&options, plan))?;
-
-    snapshots.retain(|snapshot| !removed.contains(&snapshot.id));
+    session.checked(session.rustic()?.prune(&options, plan))?;
     Ok(Outcome::Forgotten { removed, kept: snapshots })
+}
+
+/// Keys may lack the right to delete in some folders, and a bucket's lock guards only the objects that exist.
+fn try_to_delete(session: &Session) -> Result<()> {
+    let probe = |folder: &str| format!("{}/{folder}/probe", session.backend.name);
+    let store = &session.backend.store;
+    ["locks", "snapshots"].into_iter().try_for_each(|folder| store.remove(&probe(folder)))?;
+    store.write(&probe(DRAFTS), &["probe".into()])?;
+    store.remove(&probe(DRAFTS))
+}
+
+/// Makes `listed` the job's only listing of the snapshots, unless the target shows that it lacks one. The daemon
+/// repeats a job that fails with `Locked`.
+fn settle_listing(session: &Session, listed: Vec<Id>, known: &[String]) -> Result<()> {
+    let backend = &session.backend;
+    let again = backend.ids(FileType::Snapshot)?.into_iter().map(|(id, _)| id);
+    for id in again.chain(known.iter().filter_map(|id| id.parse().ok())).filter(|id| !listed.contains(id)) {
+        if backend.store.read(&backend.path(FileType::Snapshot, &id), None)?.is_some() {
+            let reason = format!("the target has the snapshot {id}, but did not list it, so nothing was removed");
+            return Err(Error::new(ErrorKind::Locked, reason));
+        }
+    }
+    backend.settle_snapshots(listed);
+    Ok(())
+}
+
+/// The plan fails if a snapshot that stays lacks data, so it is made before anything is removed.
+fn plan(session: &Session, options: &PruneOptions, kept: &[String]) -> Result<PrunePlan> {
+    let may_lack_data = losses::hide(session)?;
+    if let Some(pack) = session.backend.lost_pack().filter(|_| may_lack_data) {
+        let broken = losses::broken(session, kept)?;
+        if let Some(first) = broken.first() {
+            return Err(Error::damaged(format!(
+                "{pack} is missing, so {} of {} snapshots lack data, such as {first:.8}. Each later backup is whole. \
+                 Nothing is pruned until those have expired, or `restic forget` has removed them",
+                broken.len(),
+                kept.len()
+            )));
+        }
+        session.backend.store_mended_indexes()?;
+    }
+    session.checked(session.rustic()?.prune_plan(options))
 }

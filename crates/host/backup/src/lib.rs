@@ -24,6 +24,7 @@ mod job;
 mod key_change;
 mod limits;
 mod lock;
+mod losses;
 mod mode;
 mod paused;
 mod process;

@@ -27,6 +27,10 @@ const LEASE_REFRESH: Duration = Duration::from_secs(10);
 const LEASE: SignedDuration = SignedDuration::from_secs(100);
 const LEASE_TRUSTED_FOR: SignedDuration = SignedDuration::from_secs(45);
 
+/// Some buckets list a new object late. The wait for that is shorter than [`LEASE_TRUSTED_FOR`].
+const LISTING_ATTEMPTS: u32 = 20;
+const LISTING_PAUSE: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Shared,
@@ -104,6 +108,9 @@ impl Lock {
         let holder = Arc::new(Holder::new(session, access));
         *locked(&holder.path) = holder.write()?;
         let mut lock = Self { holder: holder.clone(), refresher: None };
+        if access == Access::Exclusive {
+            holder.await_listing()?;
+        }
         holder.yield_to_others()?;
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
@@ -170,6 +177,18 @@ impl Holder {
         self.confirm(&path)?;
         let old = std::mem::replace(&mut *path, self.write()?);
         self.backend.store.remove(&old)
+    }
+
+    /// A listing that lacks this lock may lack other locks and new snapshots, too.
+    fn await_listing(&self) -> Result<()> {
+        let own = locked(&self.path).clone();
+        for _ in 0..LISTING_ATTEMPTS {
+            if self.backend.store.files(&self.folder())?.iter().any(|entry| own.ends_with(&entry.name)) {
+                return Ok(());
+            }
+            self.backend.watch.sleep(LISTING_PAUSE)?;
+        }
+        Err(Error::new(ErrorKind::Unavailable, "the target does not list the job's own lock, so nothing was removed"))
     }
 
     /// Fails if another lock conflicts with this one, and removes the stale ones.

@@ -17,6 +17,7 @@ const MAX_ENTRIES: usize = 100_000;
 
 pub(crate) fn browse(session: &Session, id: &str, path: &str) -> Result<Outcome> {
     let root = session.snapshot(id)?.tree;
+    crate::losses::hide(session)?;
     let indexed = session.checked(session.rustic()?.to_indexed())?;
     let found = find(session, &indexed, root, path)?;
     let Some(tree) = found.subtree else { return Ok(Outcome::Entries(vec![describe(Path::new(path), &found)])) };

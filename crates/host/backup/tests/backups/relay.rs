@@ -32,7 +32,7 @@ pub(crate) fn forward(client: &TcpStream, port: u16, limit: u64) {
     });
 }
 
-/// Relays HTTP. `judge` gets each request's head, and may answer it with a status line and headers.
+/// Relays HTTP. `judge` gets each request's head, and may answer it with a status line, headers and a body.
 pub(crate) fn http(port: u16, judge: impl Fn(&str) -> Option<&'static str> + Send + Sync + 'static) -> u16 {
     listen(move |mut client| {
         let mut reader = BufReader::new(&client);
@@ -45,7 +45,8 @@ pub(crate) fn http(port: u16, judge: impl Fn(&str) -> Option<&'static str> + Sen
         let mut body = vec![0; length.unwrap_or(0)];
         reader.read_exact(&mut body).unwrap();
         if let Some(answer) = judge(&head) {
-            let _ = write!(client, "HTTP/1.1 {answer}\r\nconnection: close\r\n\r\n");
+            let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
+            let _ = write!(client, "HTTP/1.1 {head}\r\nconnection: close\r\n\r\n{body}");
             return;
         }
         let mut server = TcpStream::connect(("127.0.0.1", port)).unwrap();

@@ -5,12 +5,14 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use skep_backup::ErrorKind;
-use skep_model::backup::{S3Target, SftpTarget, Target};
+use skep_backup::{Action, ErrorKind};
+use skep_model::backup::{Retention, S3Target, SftpTarget, Target};
 
 use crate::files::{assert_same, noise};
-use crate::fixture::{Fixture, NAME, assert_fails, snapshot_of, wait_until};
+use crate::fixture::{Fixture, NAME, SWARM, assert_fails, snapshot_of, wait_until};
 use crate::relay;
+
+const NO_OBJECTS: &str = "200 OK\r\n\r\n<ListBucketResult></ListBucketResult>";
 
 fn behind(target: &S3Target, judge: impl Fn(&str) -> Option<&'static str> + Send + Sync + 'static) -> Target {
     let port = relay::http(target.endpoint.rsplit(':').next().unwrap().parse().unwrap(), judge);
@@ -79,6 +81,26 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
     fixture.keep_last().unwrap();
     assert!((1..40).contains(&reads.load(Ordering::Relaxed)), "{reads:?} reads of packs");
     fixture.check_by_restic();
+
+    let newest = fixture.snapshots().pop().unwrap();
+    for wrong_listings in [0..1, 1..2, 0..usize::MAX] {
+        let listings = AtomicUsize::new(0);
+        fixture.target = behind(&target, move |head| {
+            let lists_snapshots = head.contains("list-type") && head.contains("snapshots");
+            (lists_snapshots && wrong_listings.contains(&listings.fetch_add(1, Ordering::Relaxed)))
+                .then_some(NO_OBJECTS)
+        });
+        let (retention, keep) = (Retention::USUAL, vec![newest.id.clone()]);
+        let outcome =
+            fixture.run(Action::Forget { repository: fixture.repository(), retention, owner: SWARM.into(), keep });
+        assert!(outcome.err().is_none_or(|error| error.message.contains("did not list it")));
+        fixture.target = Target::S3(target.clone());
+        fixture.verify(&newest, None).unwrap();
+    }
+
+    fixture.target =
+        behind(&target, |head| (head.starts_with("DELETE") && head.contains("/tmp/")).then_some("409 Conflict"));
+    assert!(matches!(fixture.keep_last(), Ok(skep_backup::Outcome::AppendOnly)));
 
     fixture.target = behind(&target, |head| head.starts_with("DELETE").then_some("403 Forbidden"));
     round_trip(&fixture, "no-deletes");
