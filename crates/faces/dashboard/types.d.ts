@@ -111,6 +111,7 @@ interface VolumeRow {
   Waiting: string[];
   Obstacle: string;
   Copies: CopyRow[];
+  EarlierStates?: StateRow[];
   Moving: { To: string; DoneBytes: number; TotalBytes: number; Progress: string } | null;
   Failure: { At: string; Reason: string; RetryAt: string } | null;
   Backup: BackupRow | null;
@@ -119,6 +120,8 @@ interface VolumeRow {
   Failover: { Summary: string } | null;
   Replication: ReplicationRow | null;
 }
+
+type StateRow = Record<"ID" | "Kind" | "Moment" | "Place", string>;
 
 interface ReplicationRow extends Record<"State" | "Summary" | "Filling", string> {
   Failing: boolean;

@@ -143,7 +143,7 @@ fn a_backup_is_restored_on_another_host() {
         !id.is_empty() && lab.docker(2, &format!("exec {id} cat /run/secrets/password")).stdout == "horse"
     });
     let (code, said) = skep(&lab, 2, &["restore", &whole]);
-    assert!(code == 1 && said.contains("use --force"), "{said}");
+    assert!(code == 1 && said.contains("add --give-up swarm"), "{said}");
 }
 
 #[test]

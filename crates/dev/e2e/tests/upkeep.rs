@@ -33,7 +33,7 @@ fn a_drain_waits_for_tasks_and_data_and_names_what_cannot_leave() {
     shell.soon("skep volume ls", "ready");
 
     shell.sh("skep node drain node1").ok();
-    shell.sh("skep node drain node2").fails("use --force");
+    shell.sh("skep node drain node2").fails("use --yes");
     shell.says("docker node inspect -f '{{.Spec.Availability}}' node2", "active");
     shell.sh("skep node activate node1").ok();
 
@@ -126,7 +126,7 @@ fn a_bad_program_stops_at_the_first_host_which_gets_its_old_one_back() {
     let tasks = shell.sh(TASKS).ok();
     let shared = program(&shell, 1);
 
-    shell.sh("skep swarm upgrade crashes").fails("use --force");
+    shell.sh("skep swarm upgrade crashes").fails("use --yes");
     for (arguments, reason) in [
         ("huge", "exceeds the limit of 1024 MiB"),
         ("--sha256 00 crashes", "not that of --sha256"),

@@ -109,9 +109,8 @@ impl BackupCommand {
         match self {
             Self::Policy { volume, .. } | Self::Cancel { volume } => vec![volume],
             Self::Files { place, .. } | Self::Cat(place) => vec![&mut place.volume],
-            Self::Now(BackupArgs { volumes, .. }) | Self::Ls(SnapshotsArgs { volumes, .. }) => {
-                volumes.iter_mut().collect()
-            }
+            Self::Now(BackupArgs { volumes, give_up, .. }) => volumes.iter_mut().chain(give_up).collect(),
+            Self::Ls(SnapshotsArgs { volumes, .. }) => volumes.iter_mut().collect(),
             Self::Restore(RestoreArgs { volume, .. }) => volume.iter_mut().collect(),
             Self::Status(_) | Self::Target(_) | Self::Recover(_) | Self::EndRehearsal(_) | Self::State(_) => Vec::new(),
         }

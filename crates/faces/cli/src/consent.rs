@@ -9,7 +9,7 @@ use skep_model::text::plain;
 #[derive(Args)]
 pub struct Consent {
     /// Do not ask for confirmation
-    #[arg(short, long, alias = "yes", short_alias = 'y')]
+    #[arg(short = 'y', long = "yes", alias = "force", short_alias = 'f')]
     pub(crate) force: bool,
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn has_terminal() -> bool {
 
 /// Fails unless the user answers yes.
 pub(crate) fn ask() -> anyhow::Result<()> {
-    ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --force");
+    ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --yes");
     let answer = question("Continue? [y/N]")?;
     ensure!(matches!(answer.to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
     Ok(())

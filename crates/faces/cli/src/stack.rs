@@ -100,7 +100,7 @@ pub enum StackCommand {
     },
     /// List a stack's revisions, oldest first
     ///
-    /// The newest ten are kept, and the last that succeeded, which is marked as current.
+    /// The newest ten are kept, and the last two that succeeded, with the deploys that backed their data up.
     History {
         #[command(flatten)]
         stack: StackName,
@@ -137,13 +137,13 @@ pub enum StackCommand {
         #[arg(long, conflicts_with_all = ["detach", "quiet", "progress", "basis"])]
         dry_run: bool,
         /// After a failure, also roll back services whose other version has run on a volume
-        #[arg(long, conflicts_with = "dry_run")]
+        #[arg(long, hide = true, conflicts_with = "dry_run")]
         rollback_writers: bool,
         /// Also return the protected volumes to the backup that the next deploy took; later writes are set aside
         #[arg(long)]
         with_data: bool,
         /// Do not ask before the data is replaced
-        #[arg(short, long, requires = "with_data")]
+        #[arg(short = 'y', long = "yes", alias = "force", short_alias = 'f', requires = "with_data")]
         force: bool,
         /// Refuse the rollback if the stack has changed since the plan that printed this basis
         #[arg(long, value_parser = NonEmptyStringValueParser::new())]

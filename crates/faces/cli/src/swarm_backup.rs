@@ -43,10 +43,11 @@ pub enum BackupCommand {
     },
     /// Make this host the only manager of the swarm in a backup
     ///
-    /// The host must be outside a swarm or, with --force, its only manager. A file that is truncated, altered or
-    /// encrypted with another key is refused and changes nothing. The replaced state is kept (swarm.replaced beside
-    /// swarm in the data root) until the restored swarm has a leader. Workers that know this host's address come back
-    /// by themselves. Other managers must leave the swarm and join again. A context counts only if --context names it.
+    /// The host must be outside a swarm or, with --give-up swarm, its only manager. A file that is truncated,
+    /// altered or encrypted with another key is refused and changes nothing. The replaced state is kept
+    /// (swarm.replaced beside swarm in the data root) until the restored swarm has a leader. Workers that know this
+    /// host's address come back by themselves. Other managers must leave the swarm and join again. A context counts
+    /// only if --context names it.
     ///
     /// With --from the state comes from a backup target. If all hosts are lost, `skep backup recover` brings their data
     /// back, too.
@@ -89,7 +90,10 @@ pub(crate) struct HostArgs {
     #[arg(long)]
     production: bool,
     /// Replace the swarm of which this host is the only manager
-    #[arg(long)]
+    #[arg(long, value_name = "NAME", value_parser = ["swarm"])]
+    give_up: Option<String>,
+    /// An earlier form of --give-up swarm
+    #[arg(long, hide = true)]
     force: bool,
     /// Address or interface to listen on, with a port, as for docker swarm init [default: 0.0.0.0:2377]
     #[arg(long, value_name = "ADDR")]
@@ -116,7 +120,7 @@ impl HostArgs {
             listen_addr: self.listen_addr.unwrap_or_default(),
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
-            force: self.force,
+            force: self.force || self.give_up.is_some(),
             production: self.production,
             ..RestoreSwarmRequest::default()
         })
@@ -150,9 +154,10 @@ pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()>
             let Some(file) = arguments.file.take() else { return restore_from_target(api, *arguments).await };
             let RestoreArgs {
                 seal,
-                host: HostArgs { production, force, listen_addr, advertise_addr, data_path_addr },
+                host: HostArgs { production, give_up, force, listen_addr, advertise_addr, data_path_addr },
                 ..
             } = *arguments;
+            let force = force || give_up.is_some();
             let query =
                 [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
             let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));

@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 mod copy;
 mod export;
+mod history;
 pub(crate) mod import;
 mod meter;
 mod moves;
@@ -81,7 +82,7 @@ pub enum VolumeCommand {
         visible_alias = "cp",
         after_help = "Examples:
   skep volume copy shop_data shop_before-upgrade
-  skep volume copy shop_data staging_data --replace"
+  skep volume copy shop_data staging_data --give-up staging_data"
     )]
     Copy(copy::CopyArgs),
     /// Give a volume that no service mounts another name
@@ -110,20 +111,19 @@ pub enum VolumeCommand {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Bring back a volume's data that was removed or replaced
-    ///
-    /// Such data is set aside for at least a day. The newest copy becomes the volume's data, and its tasks restart on
-    /// it. The present data is set aside in turn, so a second undo reverses the first.
-    Undo {
+    /// List a volume's earlier states: copies that are set aside, its standby, and its snapshots in both targets
+    History {
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
-        /// Take the copy with this key, which `skep volume inspect` shows [default: the newest]
-        #[arg(long, value_name = "KEY")]
-        copy: Option<String>,
-        /// Say which copy would be taken, and change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        list: List,
     },
+    /// Take a volume back to an earlier state
+    ///
+    /// Data that was removed or replaced is set aside for at least a day. Without a state, the newest such copy becomes
+    /// the volume's data, and its tasks restart on it. The present data is set aside in turn, so a second undo reverses
+    /// the first.
+    Undo(undo::UndoArgs),
     /// Delete a volume's copies that are set aside, on all nodes, to free their room at once
     ///
     /// The data that is in use stays, as do its standby and its backups. This cannot be undone.
@@ -161,17 +161,19 @@ impl VolumeCommand {
             | Self::Move { volume, .. }
             | Self::Cancel { volume }
             | Self::Promote { volume, .. }
-            | Self::Undo { volume, .. }
+            | Self::Undo(undo::UndoArgs { volume, .. })
             | Self::Purge { volume, .. }
             | Self::Forget { volume, .. }
-            | Self::Import(import::ImportArgs { volume, .. })
+            | Self::History { volume, .. }
             | Self::Export(export::ExportArgs { volume, .. }) => vec![volume],
-            Self::Copy(copy::CopyArgs { from, to, .. }) | Self::Rename(copy::CopyArgs { from, to, .. }) => {
-                vec![from, to]
+            Self::Import(import::ImportArgs { volume, flags, .. }) => {
+                [volume].into_iter().chain(&mut flags.give_up).collect()
             }
-            Self::Backup(BackupArgs { volumes, .. }) | Self::Snapshots(SnapshotsArgs { volumes, .. }) => {
-                volumes.iter_mut().collect()
+            Self::Copy(copy::CopyArgs { from, to, flags }) | Self::Rename(copy::CopyArgs { from, to, flags }) => {
+                [from, to].into_iter().chain(&mut flags.give_up).collect()
             }
+            Self::Backup(BackupArgs { volumes, give_up, .. }) => volumes.iter_mut().chain(give_up).collect(),
+            Self::Snapshots(SnapshotsArgs { volumes, .. }) => volumes.iter_mut().collect(),
             Self::Restore(RestoreArgs { volume, .. }) => volume.iter_mut().collect(),
         }
     }
@@ -246,7 +248,8 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
         VolumeCommand::Promote { volume, node, copy, consent } => {
             with_consent(api, &volume, &Sacrifice::Promote { node: node.unwrap_or_default(), copy }, &consent).await
         }
-        VolumeCommand::Undo { volume, copy, dry_run } => undo::undo(api, &volume, copy, dry_run).await,
+        VolumeCommand::History { volume, list } => history::print(api, &volume, list).await,
+        VolumeCommand::Undo(arguments) => undo::run(api, arguments).await,
         VolumeCommand::Purge { volume, copy, consent } => {
             with_consent(api, &volume, &Sacrifice::Purge { copy }, &consent).await?;
             undo::await_purge(api, &volume).await

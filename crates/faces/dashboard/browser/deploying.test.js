@@ -144,9 +144,9 @@ test("an edit that leaves data behind is refused until an option names the volum
   await follow("Edit");
   await write(BLOG.replaceAll("posts", "drafts"));
   await press("Review plan");
-  await sees("--leave-data blog_posts");
+  await sees("--give-up blog_posts");
   await page.getByText("Options", { exact: true }).click();
-  await page.getByLabel("Volumes to go on without").fill("blog_posts");
+  await page.getByLabel("Volumes, paths and variables to give up").fill("blog_posts");
   await press("Review plan");
   await sees("Its data stays in the volume blog_posts", "dialog");
   await page.keyboard.press("Escape");

@@ -153,7 +153,7 @@ pub(crate) struct AdoptFlags {
     #[arg(long, value_name = "VOLUME", value_delimiter = ',')]
     pub(crate) current: Vec<String>,
     /// Replace the files that skep has in these volumes, and keep them as VOLUME-replaced
-    #[arg(long, value_name = "VOLUME", value_delimiter = ',')]
+    #[arg(long = "give-up", alias = "replace", value_name = "VOLUME", value_delimiter = ',')]
     pub(crate) replace: Vec<String>,
     /// Leave out these objects, such as volume/data, container/db, network/front or image/app:1
     #[arg(long, value_name = "KIND/NAME", value_delimiter = ',')]

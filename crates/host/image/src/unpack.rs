@@ -8,6 +8,8 @@
 #[cfg(test)]
 mod properties;
 
+use std::cell::OnceCell;
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -50,7 +52,12 @@ pub struct Placement {
     pub owner: Option<(u32, u32)>,
     /// The id that the files of root show, in a container with a user namespace.
     pub first_id: u32,
+    /// Finds the files that must not be replaced. It is called at most once, and only if a file is in the way.
+    pub find_open_files: Option<fn() -> OpenFiles>,
 }
+
+/// The names of programs, by the device and inode of a file that they write to.
+type OpenFiles = HashMap<(u64, u64), String>;
 
 /// Unpacks a tar, which may be compressed, into a directory below `root`.
 pub fn files(tar: impl Read + Send, root: OwnedFd, placement: Placement) -> Result<(), ImageError> {
@@ -60,8 +67,15 @@ pub fn files(tar: impl Read + Send, root: OwnedFd, placement: Placement) -> Resu
 /// `placement` is `None` for a layer.
 fn unpack_entries(tar: impl Read, root: OwnedFd, placement: Option<Placement>) -> Result<u64, ImageError> {
     let mut tar = Reader::new(tar);
-    let mut unpacker =
-        Unpacker { root, placement, parent: None, directories: Vec::new(), kept_bytes: 0, size_bytes: 0 };
+    let mut unpacker = Unpacker {
+        root,
+        placement,
+        open_files: OnceCell::new(),
+        parent: None,
+        directories: Vec::new(),
+        kept_bytes: 0,
+        size_bytes: 0,
+    };
     while let Some(member) = tar.next_member().map_err(broken)? {
         unpacker.member(member, &mut tar)?;
     }
@@ -81,6 +95,7 @@ fn broken(error: io::Error) -> ImageError {
 struct Unpacker {
     root: OwnedFd,
     placement: Option<Placement>,
+    open_files: OnceCell<OpenFiles>,
     /// Directory of the previous entry. Most archives are sorted, so most entries need no lookup.
     parent: Option<(Vec<u8>, OwnedFd)>,
     directories: Vec<Unfinished>,
@@ -247,6 +262,16 @@ impl Unpacker {
             let name = lossy(name);
             return Err(Failure::Refused(format!(
                 "{name:?} is mounted, so change its source: device or resource busy"
+            )));
+        }
+        let find = self.placement.as_ref().and_then(|it| it.find_open_files).filter(|_| kind == FileType::RegularFile);
+        if let Some(program) =
+            find.and_then(|find| self.open_files.get_or_init(find).get(&(there.st_dev, there.st_ino)))
+        {
+            return Err(Failure::Refused(format!(
+                "the program {program} has {:?} open, and would go on writing to the old file; stop it, as by `skep \
+                 stop`, and copy again",
+                lossy(name)
             )));
         }
         if was_directory {

@@ -12,7 +12,7 @@ use crate::intent::Intent;
 use crate::kinds::stacks::previews::records as previews;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
-    accounts, automation, backup_target, backups, blobs, cancel, foreign_images, git, join_tokens, leavers,
+    accounts, automation, backup_target, backups, blobs, cancel, data_rules, foreign_images, git, join_tokens, leavers,
     missed_guards, networks, nodes, objects, pairs, protections, proxy, quotas, registries, rehearsals, resources,
     restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, undo, volumes,
     workload_owner,
@@ -43,6 +43,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
     former_names::enforce(view, &admitted)?;
     foreign_images::enforce(request, &admitted)?;
     let admitted = missed_guards::enforce(view, admitted)?;
+    let admitted = data_rules::enforce(request, intent, admitted)?;
     quotas::enforce(request, automation::needing_its_format(view, admitted))
 }
 
@@ -110,7 +111,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
             volumes::promote(request, name, id.as_str(), None)
         }
         Intent::PromoteVolume { name, node, copy: None } if standbys::is_meant(view, name, node) => {
-            standbys::promote(request, name)
+            standbys::promote(request, name, !node.is_empty())
         }
         Intent::PromoteVolume { name, node, copy } => volumes::promote(request, name, node, copy.as_deref()),
         Intent::ForgetVolume { name } => volumes::forget(request, name),

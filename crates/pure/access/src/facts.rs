@@ -80,6 +80,8 @@ pub enum Errand {
     AddRecoveryKey(RecoveryKey),
     /// Adds a listing for each of these volumes to [`Facts::listings`]. Without names: for all in the target.
     ListSnapshots(TargetSlot, Vec<String>),
+    /// The same for all repositories. A target that does not answer gives one listing with that problem.
+    TryToListSnapshots(TargetSlot),
 }
 
 /// The content that a probe has found in a backup target.

@@ -266,7 +266,7 @@ pub struct Deployment {
 pub struct Consent {
     /// Paths of the project, as in the Compose file, whose local state replaces the swarm's.
     pub replace_files: Vec<String>,
-    /// Volumes and folders of hosts whose data may go out of use.
+    /// The volumes, folders of hosts and variables that are given up.
     pub leave_data: Vec<String>,
     /// The deploy takes no backup before it changes data.
     pub no_backup: bool,

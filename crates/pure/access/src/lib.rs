@@ -60,6 +60,7 @@ pub use intent::{
     RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
 };
 pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
+pub use kinds::earlier_states::{EarlierState, STANDBY, StateKind, earlier_states};
 pub use kinds::git;
 pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
 pub use kinds::quotas::quota_rows;
@@ -71,6 +72,7 @@ pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;
+pub use kinds::stacks::with_data::revision_with_backup_of;
 pub use kinds::transfers::plan::{plan_export, plan_transfer};
 pub use kinds::transfers::swap_outcome;
 pub use kinds::volumes::check_has_homes;

@@ -1,6 +1,6 @@
 //! Turns the state of a backup into that of a new swarm, before its first manager starts (ADR 0043).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use skep_model::resource::{ONLY, Resource};
 use skep_model::service::Service;
 use skep_model::stack::{Ended, Outcome, Phase, Stack};
 use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::{Volume, VolumeStatus};
+use skep_model::volume::{Home, Marker, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp, VolumeId};
 use skep_store::{Batch, Change, Format, Refused, Store, View};
 
@@ -34,6 +34,8 @@ pub struct Restorer {
     pub is_production: bool,
     /// The swarm that this host manages until the restore.
     pub replaced: Option<Cluster>,
+    /// The markers of the volumes that this host has, by name.
+    pub markers: BTreeMap<String, Marker>,
     /// `None` for a backup in a file.
     pub source: Option<Source>,
     pub now: Timestamp,
@@ -185,7 +187,7 @@ struct Draft<'a> {
     plan: Vec<String>,
 }
 
-impl Draft<'_> {
+impl<'a> Draft<'a> {
     /// The address and the credentials that have just worked replace the stored ones, which may have expired.
     fn take_target(&mut self, source: &Source) {
         let second = self.old.backup_target(TargetSlot::Second);
@@ -266,8 +268,27 @@ impl Draft<'_> {
         self.changes.push(Change::CreateNode(new));
     }
 
+    /// Returns the volumes whose present data is on this host, as when a worker replaces its lost manager. It is newer
+    /// than any snapshot, unless the user goes back to an earlier state, or another host has had the volume since.
+    fn data_at_hand(&self, listings: &[Listing]) -> BTreeMap<&'a str, &'a Marker> {
+        let Some(source) = self.restorer.source.as_ref().filter(|it| it.until.is_none()) else {
+            return BTreeMap::new();
+        };
+        let is_present = |(name, marker): &(&String, &Marker)| {
+            let Some(volume) = self.old.get::<Volume>(name).filter(|it| it.spec.id == marker.id) else { return false };
+            let snapshots = listings.iter().filter(|it| it.name == **name).flat_map(|it| &it.snapshots);
+            let mut later =
+                snapshots.filter(|it| it.moment > source.state.moment && self.recovery.lineage.includes(it));
+            matches!(volume.status.home, Home::Node { epoch, .. } if epoch <= marker.epoch)
+                && later.all(|snapshot| snapshot.host == self.restorer.hostname)
+        };
+        self.restorer.markers.iter().filter(is_present).map(|(name, marker)| (name.as_str(), marker)).collect()
+    }
+
     fn bring_data(&mut self, listings: &[Listing], ids: &mut dyn IdSource) {
-        let choice = RecoveryChoice::of(self.old, listings, &self.recovery.lineage, self.restorer.now);
+        let at_hand = self.data_at_hand(listings);
+        let names = Vec::from_iter(at_hand.keys().copied());
+        let choice = RecoveryChoice::of(self.old, listings, &self.recovery.lineage, &names, self.restorer.now);
         for volume in self.old.all::<Volume>() {
             let mut spec = Volume { move_to: None, ..volume.spec.clone() };
             let mut status = VolumeStatus {
@@ -275,7 +296,16 @@ impl Draft<'_> {
                 last_epoch: volume.status.last_epoch,
                 ..VolumeStatus::default()
             };
-            if choice.groups.iter().any(|group| group.contains_key(volume.name)) {
+            let name = volume.name;
+            if let Some(marker) = at_hand.get(name) {
+                status.last_epoch = status.last_epoch.max(marker.epoch);
+                status.settle(self.restorer.node.clone(), Origin::SetAside(marker.key()));
+                self.plan.push(format!("{name} keeps the data that this host has, which is newer than its backups."));
+            } else if choice.groups.iter().any(|group| group.contains_key(name)) {
+                if self.restorer.markers.get(name).is_some_and(|marker| marker.id == spec.id) {
+                    self.plan
+                        .push(format!("This host's {name} is set aside: `skep volume undo {name}` brings it back."));
+                }
                 // The copy of an earlier rehearsal on this host must not pass for the data.
                 spec.id = VolumeId::from_bits(ids.next_id());
             } else if choice.empty.contains(volume.name) {

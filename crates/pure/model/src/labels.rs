@@ -196,8 +196,8 @@ pub const ALL: &[Label] = &[
     by_user(
         "skep.volume.leave",
         Object::Service,
-        "volumes and absolute paths, separated by commas",
-        "`docker service update`, `docker stack deploy` and `kubectl` may put other storage in the place of this data",
+        "volumes, absolute paths and variables, separated by commas",
+        "`--give-up` for `docker service update`, `docker stack deploy` and `kubectl`, which have no such flag",
     ),
     by_user(
         "skep.volume.replicas",

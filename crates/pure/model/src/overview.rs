@@ -19,7 +19,7 @@ pub use self::stacks::{
 };
 pub use self::volumes::{
     BlockCopyRow, CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, ReplicationRow, StandbyRow,
-    TakeoverRow, VolumeRow, VolumeUser,
+    StateRow, TakeoverRow, VolumeRow, VolumeUser,
 };
 use crate::anywhere::PathKind;
 use crate::explain::Finding;

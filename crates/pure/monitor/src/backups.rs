@@ -80,7 +80,9 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
         summary,
         failing,
         schedule: history.schedule.as_ref().map(ToString::to_string).unwrap_or_default(),
-        next_due: time(history.next_due().filter(|_| has_target)),
+        next_due: time(
+            history.next_due().filter(|_| has_target).map(|due| if history.lacks_present_data() { now } else { due }),
+        ),
         overdue: is_overdue || (!has_target && history.schedule.is_some()),
         last_good: history.last_good.as_ref().map(|snapshot| snapshot_row(name, snapshot)),
         failure: history.failure.as_ref().map(failure_row),

@@ -42,7 +42,7 @@ pub fn row(view: &View, now: Timestamp) -> Option<RecoveryRow> {
         let is_meant_to_run = !service.spec.mode.is_job()
             && !view.is_scheduled(&service.spec)
             && !service.spec.labels.contains_key(LOADER_LABEL);
-        if is_meant_to_run && (shown.running < shown.desired || !is_healthy(view, service)) {
+        if is_meant_to_run && !is_healthy(view, service) {
             let reason = shown.finding.map(|finding| format!(" {}", finding.says)).unwrap_or_default();
             let sentence = format!("{} runs {} of {} tasks.{reason}", shown.name, shown.running, shown.desired);
             if shown.lacks_data { &mut row.stuck } else { &mut row.starting }.push(sentence);

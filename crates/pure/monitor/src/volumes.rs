@@ -10,10 +10,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use skep_access::EarlierState;
 use skep_control::volumes::{User, obstacle, preview_drain, users};
 use skep_model::backup::TargetSlot;
 use skep_model::node::{Node, NodeState};
-use skep_model::overview::{BackupRow, CopyRow, DrainPreview, DrainedVolume, StandbyRow, VolumeRow, VolumeUser};
+use skep_model::overview::{
+    BackupRow, CopyRow, DrainPreview, DrainedVolume, StandbyRow, StateRow, VolumeRow, VolumeUser,
+};
 use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
@@ -114,6 +117,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         waiting: Vec::new(),
         obstacle: String::new(),
         copies,
+        earlier_states: skep_access::earlier_states(view, volume.name).into_iter().map(state_row).collect(),
         moving: moves::row(view, volume),
         moved_at: time(volume.status.moved_at.max(replication::taken_over_at(volume))),
         failure: volume.status.failure.as_ref().map(moves::failure),
@@ -124,6 +128,10 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         standby,
         failover: volume.status.failover.as_ref().map(|failover| standbys::failover(view, failover)),
     }
+}
+
+fn state_row(EarlierState { id, kind, moment, place, .. }: EarlierState) -> StateRow {
+    StateRow { id, kind: kind.noun().to_owned(), moment: time(Some(moment)), place }
 }
 
 /// Whether the volume's data was given up or removed.

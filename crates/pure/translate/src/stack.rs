@@ -61,7 +61,6 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let input = Input { project: &project, reader, bundle, warnings, kept: RefCell::default() };
     check_project(&input)?;
     keys::check(&input)?;
-    variables::check_missing_file(&input)?;
     variables::check_places(&input)?;
 
     let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
@@ -99,6 +98,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     variables::reveal(&input, &mut wish, &mut images.builds)?;
     wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees, monitor)?;
     variables::warn(&input, &wish.source);
+    wish.lost_variables = variables::lost(&input, &wish.source);
     let files = project.files.iter().map(|file| file.name.clone()).collect();
     Ok(Translation { wish, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
 }

@@ -3,7 +3,9 @@
 //! A secret one is loaded as a placeholder, so no message or spec can have its value. At the end the value is put into
 //! secrets, and each variable of a container that has it becomes a secret.
 
-use skep_compose::{Files, Node, Problem, Role};
+use std::collections::BTreeMap;
+
+use skep_compose::{Files, Node, Problem};
 use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
 use skep_model::stack::Source;
 use skep_model::stack::variables::{SECRET_FOLDER, VariableChange, Variables};
@@ -131,37 +133,26 @@ pub(crate) fn warn(input: &Input<'_>, source: &Source) {
     }
 }
 
-/// Refuses a deploy without `.env`, as from a new clone, if the services would lose variables of the last one.
-pub(crate) fn check_missing_file(input: &Input<'_>) -> Result<()> {
-    let bundle = input.bundle;
-    // A stack without variables of its own gets Compose's warnings instead.
-    let has_no_file = input.project.files.iter().all(|file| file.role != Role::Variables);
-    let may_lack_it = has_no_file && !bundle.stack_variables.is_empty() && bundle.earlier_source.is_some();
-    if !input.project.lacks_env_file && !may_lack_it {
-        return Ok(());
-    }
+/// Returns the variables that had a value in the last deploy and that the services would lose, as in a new clone
+/// without `.env`. Each has the place that it came from.
+pub(crate) fn lost(input: &Input<'_>, source: &Source) -> BTreeMap<String, String> {
+    let (bundle, lacks_env_file) = (input.bundle, input.project.lacks_env_file);
     let Some(earlier) = &bundle.earlier_source else {
-        let names =
-            Vec::from_iter(bundle.stack_variables.keys().chain(bundle.env_file_variables.keys()).cloned()).join(", ");
-        input.warnings.borrow_mut().push(Problem::new(format!(".env is missing, so `env_file` gives only {names}")));
-        return Ok(());
+        let given = Vec::from_iter(bundle.stack_variables.keys().chain(bundle.env_file_variables.keys()).cloned());
+        let warning = Problem::new(format!(".env is missing, so `env_file` gives only {}", given.join(", ")));
+        input.warnings.borrow_mut().extend(lacks_env_file.then_some(warning));
+        return BTreeMap::new();
     };
-    let is_given =
-        |name: &str| bundle.stack_variables.contains_key(name) || bundle.env_file_variables.contains_key(name);
+    let present = local_variables(source);
     let is_read = |origin: &str| input.project.files.iter().any(|file| file.path == bundle.path_of(origin));
     let mut lost = local_variables(earlier);
-    lost.retain(|name, local| local.is_from_file && !is_read(&local.origin) && !is_given(name));
-    lost.retain(|name, _| {
-        input.project.lacks_env_file || (input.reader.was_asked(name) && input.reader.variable(name).is_none())
+    lost.retain(|name, local| {
+        let is_set = present.contains_key(name) || bundle.stack_variables.contains_key(name);
+        // `env_file` passes the whole file on, so a line that is removed from it is meant.
+        let is_of_missing_file = lacks_env_file && local.is_from_file && !is_read(&local.origin);
+        !local.value.is_empty() && !is_set && (input.reader.was_asked(name) || is_of_missing_file)
     });
-    if lost.is_empty() {
-        return Ok(());
-    }
-    Err(Problem::new(format!(
-        ".env is missing, so the services would lose {}. Bring the file along, or give its variables to the stack \
-         with `skep env set --from .env`. An empty .env drops them",
-        Vec::from_iter(lost.into_keys()).join(", ")
-    )))
+    lost.into_iter().map(|(name, local)| (name, local.origin)).collect()
 }
 
 /// Refuses to set a name that env files disagree on, or to unset one that the stack does not have. Returns a warning

@@ -93,6 +93,6 @@ fn a_hook_that_fails_in_its_pipe_prints_nothing_or_shrinks_leaves_the_last_good_
     back_up("seq 99").fails("has shrunk");
     swarm.await_idle();
     assert_eq!(swarm.snapshots("data"), good);
-    swarm.sh("skep backup now data --accept-smaller; skep backup now data").ok();
+    swarm.sh("skep backup now --give-up data; skep backup now data").ok();
     swarm.soon("docker service update -d --mount-add src=uploads,dst=/uploads db", "put the label on the database's");
 }

@@ -12,3 +12,4 @@ mod servers;
 mod stacks;
 pub(crate) mod swarm;
 mod targets;
+mod ways_back;

@@ -33,14 +33,16 @@ fn a_rollback_with_data_returns_to_the_rows_before_the_migration_and_sets_later_
     swarm.sh("skep backup now; skep backup now").ok();
     swarm.await_idle();
 
-    has(&shop.exits(1, "skep stack rollback shop --with-data"), &["before revision 2", "set aside", "--force"]);
+    has(&shop.exits(1, "skep stack rollback shop --with-data"), &["before revision 2", "set aside", "--yes"]);
     swarm.sh("cp -a target/shop_data before").ok();
     shop.exits(0, "skep stack rollback shop --with-data --force");
     // A state from after the rollback must not meet the data that it has undone.
     swarm.sh("skep backup now; mkdir mixed; mv before mixed/shop_data").ok();
     swarm.await_idle();
     swarm.sh("cp -a target/_swarm mixed").ok();
-    swarm.says("skep backup recover $PWD/mixed --recovery-key-file key --dry-run | grep shop_data", "(31 bytes)");
+    // The volume's home would keep its own data, and the other host takes a snapshot.
+    let plan = "DOCKER_HOST=$host skep backup recover $PWD/mixed --recovery-key-file key --dry-run";
+    swarm.says(&format!("for host in $HOST1 $HOST2; do {plan}; done | grep shop_data"), "(31 bytes)");
     assert_eq!(shop.inside("app", "cat /data/rows"), "schema v1\nstart v1\nearly order\nstart v1");
     shop.deploy(0);
     assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");

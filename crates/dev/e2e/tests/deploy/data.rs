@@ -49,11 +49,11 @@ mod with_compose {
         let in_swarm = |sql: &str| project.inside("db", &format!("{psql} '{sql}'"));
 
         on_laptop("create table orders as select generate_series(1, 400)");
-        has(&project.deploy(0), &["./pg/db is imported"]);
+        has(&project.deploy(0), &["./pg is imported"]);
         in_swarm("insert into orders select generate_series(1, 600)");
         let tasks = project.tasks("db");
         on_laptop("delete from orders");
-        has(&project.deploy(0), &["./pg/db is not sent"]);
+        has(&project.deploy(0), &["./pg is not sent"]);
         project.exits(0, &format!("git clone -q . ../ci/shop; cd ../ci/shop; {DEPLOY}"));
         assert_eq!(project.tasks("db"), tasks, "neither deploy restarts the database");
 
@@ -110,7 +110,7 @@ fn files_that_may_be_data_stop_a_deploy_until_the_file_or_a_flag_settles_it() {
     has(&project.exits(0, "skep stack rollback shop"), &["stay as tasks have written them: app.conf"]);
     assert_eq!(project.inside("app", read), "task real");
     project.write("data/app.conf", "three ");
-    has(&project.deploy(1), &["--replace-files ./data/app.conf"]);
+    has(&project.deploy(1), &["--give-up ./data/app.conf"]);
     project.exits(0, &format!("{DEPLOY} --replace-files data/app.conf"));
     assert_eq!(project.inside("app", read), "three real");
     project.exits(0, "skep volume undo shop_files.data");
@@ -141,7 +141,7 @@ fn a_tree_is_one_volume_whichever_parts_are_mounted_and_wherever_the_file_moves(
     project.exits(0, &format!("cp -a . ../clone; cd ../clone/deploy; {DEPLOY} -p shop"));
     assert_eq!(project.tasks("app"), tasks);
     project.write("compose.yaml", &compose(&[("app", "./data:/data:ro")]));
-    has(&project.deploy(1), &["read-only copy", "--leave-data shop_files.data"]);
+    has(&project.deploy(1), &["read-only copy", "--give-up shop_files.data"]);
     project.write("data/photos/local", "");
     project.write("compose.yaml", &compose(&[("web", "./data/photos:/www:ro")]));
     has(&project.deploy(1), &["/www of shop_web would get a read-only copy"]);
@@ -154,7 +154,7 @@ fn a_plan_begins_with_what_starts_empty_or_moves() {
     project.deploy(0);
     project.inside("db", "touch /data/rows");
     project.edit("compose.yaml", "[/data]", "['one:/data']");
-    has(&project.deploy(1), &["the new, empty volume shop_one", "--leave-data shop_db_data.1"]);
+    has(&project.deploy(1), &["the new, empty volume shop_one", "--give-up shop_db_data.1"]);
     has(&project.exits(0, &format!("{DEPLOY} --leave-data shop_db_data.1")), &["stays in the volume shop_db_data.1"]);
     project.inside("db", "touch /data/newer");
     has(&project.exits(2, "skep stack plan -p store"), &["start empty: store_one", "stays in the volume shop_one"]);
@@ -180,7 +180,7 @@ fn a_failed_deploy_that_has_replaced_a_tasks_file_names_the_way_back() {
     project.deploy(0);
     project.inside("app", "printf task >/data/app.conf");
     project.write("data/app.conf", "bad");
-    let deploy = "skep deploy --monitor 3s --replace-files data/app.conf";
+    let deploy = "skep deploy --monitor 3s --give-up ./data/app.conf";
     has(&project.exits(4, deploy), &["`skep volume undo shop_files.data` brings them back"]);
     project.exits(0, "skep volume undo shop_files.data");
     shell.soon("docker exec shop_app.1 cat /data/app.conf", "task");
@@ -218,7 +218,7 @@ fn data_beside_other_files_comes_in_with_the_first_deploy_and_later_data_by_the_
     project.write("site/pg/PG_VERSION", "17");
     project.write("compose.yaml", &compose(&[web, ("db", "./site/pg:/data")]));
     let refusal = project.deploy(1);
-    has(&refusal, &["./site/pg would start empty", "--leave-data ./site/pg"]);
+    has(&refusal, &["./site/pg would start empty", "--give-up ./site/pg"]);
     let (_, way) = refusal.lines().find_map(|line| line.split_once("and run: ")).expect("the way");
     project.exits(0, &way.replace("FOLDER", "../exported"));
     project.deploy(0);

@@ -36,7 +36,7 @@ fn a_renamed_database_starts_only_after_the_old_one_is_removed() {
     write_row(&shell, "shop_db.1", "orders");
 
     project.write("compose.yaml", &compose("postgres", &mount));
-    has(&project.exits(1, stack_deploy), &["shop_db runs the same program on the volume shop_one", "--prune"]);
+    has(&project.exits(1, stack_deploy), &["shop_db has a database server on the volume shop_one", "--prune"]);
     project.exits(0, &format!("{stack_deploy} --prune"));
     shell.soon(&format!("docker exec shop_postgres.1 ls {FOLDER}"), "orders");
 }
@@ -78,7 +78,7 @@ fn neither_an_update_nor_a_removal_leads_back_to_an_outdated_volume() {
     let create = format!("docker service create --detach --no-resolve-image --name shop_db --mount {older} postgres:1");
     shell.sh(&create).fails("leave=shop_two");
     project.write("compose.yaml", &on("one"));
-    has(&project.deploy(1), &["other data, in the volume shop_one", "--leave-data shop_two"]);
-    project.exits(0, &format!("{DEPLOY} --leave-data shop_two"));
+    has(&project.deploy(1), &["other data, in the volume shop_one", "--give-up shop_two"]);
+    project.exits(0, &format!("{DEPLOY} --give-up shop_two"));
     assert_eq!(project.inside("db", &format!("ls {FOLDER}")), "older");
 }

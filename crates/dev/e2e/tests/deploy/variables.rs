@@ -60,7 +60,7 @@ fn a_variable_changes_as_a_revision_and_outlives_deploys_and_the_stack() {
     has(&shop.exits(1, "echo 'HASH=$2y$10$abc' | skep env set --from -"), &["single quotes"]);
     has(&shop.exits(1, "printf 'A=1\\nB=$A' | skep env set --from -"), &["B is made from a variable"]);
 
-    has(&shop.exits(1, &format!("rm .env; {DEPLOY}")), &["would lose COLOUR"]);
+    has(&shop.exits(1, &format!("rm .env; {DEPLOY}")), &["COLOUR (from .env)"]);
     shop.exits(0, &format!("skep env set --no-deploy COLOUR=blue; skep down; {DEPLOY}"));
     assert_eq!(expanded(&shop, "$LEVEL $COLOUR $URL"), "debug blue db://app:one@db");
 }
@@ -144,7 +144,7 @@ fn no_value_is_lost_to_a_missing_file_a_namesake_or_a_waiting_change() {
         "services: {web: {image: busybox, init: true, command: sleep 1d, environment: [A, B]}}",
     );
     shop.exits(0, &format!("echo A=1 >.env; skep env set --secret B=1; {DEPLOY}"));
-    has(&shop.exits(1, &format!("rm .env; {DEPLOY}")), &["would lose A"]);
+    has(&shop.exits(1, &format!("rm .env; {DEPLOY}")), &["A (from .env)"]);
     shop.exits(0, &format!("skep env set A=2; echo A=2 >.env; {DEPLOY}; skep env unset A"));
     assert_eq!(expanded(&shop, "$A"), "2");
     has(&shop.exits(1, "skep env set --no-deploy B=2; skep env set B=3"), &["still waits for a deploy"]);

@@ -73,7 +73,10 @@ fn a_volume_belongs_to_the_stack_in_its_label_whatever_its_name() {
         .ok();
     shell.lab.await_running("shop_early", 1);
     shell.write("stack.yml", DATABASE);
-    shell.sh("docker stack deploy --resolve-image never -c stack.yml shop_us").ok();
+    let deploy = "docker stack deploy --resolve-image never -c stack.yml";
+    shell.sh(&format!("{deploy} shop_us")).fails("which belongs to the stack shop");
+    shell.write("consent.yml", "{version: '3.8', services: {db: {deploy: {labels: {skep.volume.leave: shop_us_db}}}}}");
+    shell.sh(&format!("{deploy} -c consent.yml shop_us")).ok();
     await_task_error(&shell, "shop_us_db", "was created by an operator of the stack");
 }
 

@@ -41,7 +41,7 @@ fn files_go_in_and_out_whole_or_not_at_all_for_those_who_may() {
         assert_eq!(listing(&shell, folder), sample, "{folder}");
     }
 
-    shell.sh("skep volume import first in").fails("add --replace");
+    shell.sh("skep volume import first in").fails("add --give-up");
     shell.sh("skep volume export first out").fails("overwrites nothing");
     shell.sh("skep volume export unknown nothing").fails("not found");
     for (input, reason) in [
@@ -108,7 +108,7 @@ fn a_volume_in_use_is_copied_at_one_moment_replaced_with_consent_and_never_renam
     }
     assert_eq!(shell.sh("docker service ps -q db").ok(), task);
 
-    shell.sh("skep volume copy near rows").fails("add --replace");
+    shell.sh("skep volume copy near rows").fails("add --give-up");
     shell.says("skep volume import rows new --replace", "set aside on node2 for a day");
     shell.soon("docker exec db.1 ls /data", "a\nnote\nz");
     shell.soon("skep volume inspect rows | grep -c 'to be removed in'", "2");

@@ -45,7 +45,7 @@ fn volumes_are_listed_moved_forgotten_and_promoted_by_those_who_may() {
     shell.sh("skep volume promote --force shop_data node1").fails("is up and has the data");
     shell.sh("skep volume forget --force shop_data").fails("the task shop_db.1 uses it");
     shell.change("docker service scale -d shop_db=0");
-    shell.soon("skep volume forget shop_data </dev/null 2>&1 || :", "use --force");
+    shell.soon("skep volume forget shop_data </dev/null 2>&1 || :", "use --yes");
     shell.says("skep volume forget --force shop_data 2>&1", "set aside, not deleted");
     shell.soon("skep volume inspect shop_data", "node2: set aside");
     shell.says("skep volume promote --force shop_data node2 2>&1", "that node2 set aside");

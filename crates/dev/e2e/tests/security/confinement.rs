@@ -27,7 +27,7 @@ fn a_service_has_ids_of_its_own_while_its_volume_keeps_its_owners() {
     shop.write("key", "word");
     shop.exits(0, &format!("skep node drain node2; USERNS=false {DEPLOY}"));
     shop.inside("db", "cd /data; echo old >before; chown 70:71 before; chmod 600 before");
-    shop.deploy(0);
+    shop.exits(0, &format!("{DEPLOY} --give-up USERNS"));
     let [db, web] =
         ["db", "web"].map(|name| shop.inside(name, "awk '{print $2}' /proc/self/uid_map /proc/1/uid_map | uniq"));
     assert!(db != web && db.parse::<u32>().unwrap() > 65_535, "{db} {web}");

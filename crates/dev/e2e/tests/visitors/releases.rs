@@ -79,11 +79,11 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
     shell.says("get shop.test", "hello");
     let visitors = visit(&shell, "shop.test/cgi-bin/cart");
     let broken = "WORD=taken BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s";
-    has(&new.exits(4, broken), &["errors in"]);
+    has(&new.exits(4, &format!("{broken} --give-up STATUS")), &["errors in"]);
     shell.soon("get shop.test", "hello");
     shell.soon("skep service explain new_web", "shop_web keeps the domains");
     drop(visitors);
-    new.exits(0, &format!("WORD=taken {DEPLOY}"));
+    new.exits(0, &format!("WORD=taken {DEPLOY} --give-up BEFORE"));
     shell.soon("get shop.test", "taken");
     shell.soon("skep service explain shop_web", "new_web has taken its domains");
     let stacks = shell.sh("skep stack ls").ok();

@@ -28,7 +28,7 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     }
     swarm.soon("skep service explain db", "is kept as .orders.skep-replaced-0123abcd");
 
-    swarm.sh("skep volume purge rows").fails("--force");
+    swarm.sh("skep volume purge rows").fails("--yes");
     swarm.sh("skep volume purge --force rows").ok();
     swarm.sh("skep volume undo rows").fails("no copy of it is set aside");
     await_files("orders");
@@ -81,7 +81,7 @@ fn after_a_move_undo_names_the_copy_of_an_earlier_mistake() {
     swarm.soon("skep volume inspect rows | grep -c 'to be removed in'", "2");
     let refusal = swarm.sh("skep volume undo rows").fails("a move left");
     let (before, _) = refusal.split_once("` goes further back").expect("the earlier copy");
-    let (_, flag) = before.rsplit_once('`').expect("its flag");
-    swarm.sh(&format!("skep volume undo rows {flag}")).ok();
+    let (_, command) = before.rsplit_once('`').expect("its command");
+    swarm.sh(command).ok();
     swarm.soon("skep volume export rows - | tar -t", "orders");
 }

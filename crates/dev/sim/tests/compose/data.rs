@@ -91,7 +91,7 @@ fn neither_a_volume_at_another_path_nor_a_tmpfs_hides_data_without_consent() {
     let mut hidden = app("/data");
     hidden["tmpfs"] = json!(["/data/17"]);
     for (changed, gets) in [(app("/data/18"), "the new, empty volume"), (hidden, "in memory")] {
-        assert_refused(deploy(&mut swarm, &changed, Consent::default()), &[gets, "--leave-data shop_db_data.1"]);
+        assert_refused(deploy(&mut swarm, &changed, Consent::default()), &[gets, "--give-up shop_db_data.1"]);
     }
 }
 
@@ -99,7 +99,7 @@ fn neither_a_volume_at_another_path_nor_a_tmpfs_hides_data_without_consent() {
 fn a_named_volume_in_the_place_of_an_anonymous_one_needs_consent_and_so_does_the_way_back() {
     let mut swarm = with_db(&app("/data"));
     let named = app("one:/data");
-    let refusal = ["the new, empty volume shop_one", "--leave-data shop_db_data.1"];
+    let refusal = ["the new, empty volume shop_one", "--give-up shop_db_data.1"];
     assert_refused(deploy(&mut swarm, &named, Consent::default()), &refusal);
     assert_refused(deploy(&mut swarm, &named, leaving("shop_two")), &refusal);
     let plan = deploy(&mut swarm, &named, leaving("shop_db_data.1")).unwrap();
@@ -107,7 +107,7 @@ fn a_named_volume_in_the_place_of_an_anonymous_one_needs_consent_and_so_does_the
 
     let rollback =
         |consent| Intent::RollBackStack(StackRollback { stack: STACK.into(), consent, ..Default::default() });
-    assert_refused(swarm.try_write(&rollback(Consent::default()), false), &["--leave-data shop_one"]);
+    assert_refused(swarm.try_write(&rollback(Consent::default()), false), &["--give-up shop_one"]);
     swarm.write(&rollback(leaving("shop_one")), false);
     assert_eq!(swarm.finish_deploy(), Outcome::Deployed);
 }

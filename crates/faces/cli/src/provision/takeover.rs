@@ -56,7 +56,7 @@ pub struct Takeover {
     #[arg(long)]
     back: bool,
     /// With --back: return without this volume or folder, which a service has got since; may be repeated
-    #[arg(long, value_name = "NAME", requires = "back")]
+    #[arg(long = "give-up", alias = "leave-data", value_name = "NAME", requires = "back")]
     leave_data: Vec<String>,
     /// Give up the way back, and set dockerd's data aside
     #[arg(long, conflicts_with = "back")]

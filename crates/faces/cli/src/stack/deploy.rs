@@ -68,9 +68,9 @@ pub struct DeployFlags {
     #[arg(long, hide = true, conflicts_with = "services")]
     remove_orphans: bool,
     /// After a failure, also roll back services whose new version has run on a volume
-    #[arg(long)]
+    #[arg(long, hide = true)]
     rollback_writers: bool,
-    /// Take no backup of the protected volumes before a migration, or before their writer gets a new image
+    /// Take no backup of the protected volumes before a migration or a new image, only afterwards
     #[arg(long)]
     no_backup: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis

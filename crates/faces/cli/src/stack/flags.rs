@@ -79,8 +79,8 @@ pub(super) struct InputFlags {
     /// Send the logins of `docker login` for the stack's images, so that every node can pull them
     #[arg(long)]
     pub(super) with_registry_auth: bool,
-    /// Let this path of the project replace what tasks wrote there; a copy of the volume is kept for a day
-    #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, help_heading = DATA)]
+    /// An earlier form of --give-up
+    #[arg(long, hide = true)]
     pub(super) replace_files: Vec<String>,
     #[command(flatten)]
     pub(super) leave: LeaveFlag,
@@ -97,14 +97,20 @@ pub(super) struct InputFlags {
 
 #[derive(Args)]
 pub struct LeaveFlag {
-    /// Let a path in a container lose the data of this volume or folder of a host; the data stays where it is
-    #[arg(long, value_name = "VOLUME", add = complete::volumes(), help_heading = DATA)]
+    /// Give up what a refusal has named: a volume, a folder, a ./path of the project or a variable. No data is deleted
+    #[arg(long, value_name = "NAME", add = complete::volumes(), help_heading = DATA)]
+    give_up: Vec<String>,
+    /// An earlier form of --give-up
+    #[arg(long, hide = true)]
     leave_data: Vec<String>,
 }
 
 impl LeaveFlag {
+    /// The API has one parameter for files that are replaced, and one for all else.
     pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
-        self.leave_data.iter().map(|name| ("leave-data", name.clone()))
+        let left = self.give_up.iter().chain(&self.leave_data).map(|name| ("leave-data", name.clone()));
+        let paths = self.give_up.iter().filter(|name| name.starts_with('.'));
+        left.chain(paths.map(|path| ("replace-files", path.clone())))
     }
 }
 

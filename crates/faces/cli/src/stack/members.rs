@@ -61,3 +61,14 @@ pub(super) async fn containers(
     );
     Ok(paths)
 }
+
+/// Returns the newest task with a container of each replica, or of the replica `index`.
+pub(super) async fn last_tasks(api: &Api, stack: &str, service: &str, index: Option<u64>) -> anyhow::Result<Vec<Task>> {
+    let (detail, mut tasks) = with_tasks(api, stack).await?;
+    let member = find(stack, &detail.services, service)?;
+    tasks.retain(|task| task.service_id == member.id && container_of(task).is_some());
+    tasks.retain(|task| index.is_none_or(|index| index == task.slot));
+    tasks.sort_by_key(|task| (task.slot, std::cmp::Reverse(task.version.index)));
+    tasks.dedup_by_key(|task| task.slot);
+    Ok(tasks)
+}

@@ -66,7 +66,7 @@ pub struct RemoveFlags {
 #[derive(Args)]
 pub struct Force {
     /// Do not ask for confirmation
-    #[arg(short = 'y', long, alias = "yes")]
+    #[arg(short = 'y', long = "yes", alias = "force")]
     force: bool,
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Seen {
     summary_due: f64,
     /// The services that this deploy was seen to work on.
     services: Vec<Service>,
+    /// Times at which the backup before the deploy was first seen, and was seen to have ended.
+    backup: Option<(f64, Option<f64>)>,
     pub(super) failure: Option<FailureReport>,
     pub(super) end: Option<DeployEnd>,
 }
@@ -53,6 +55,11 @@ impl Seen {
                 _ => self.services.push(Service { progress, since: now, due: now }),
             }
         }
+        if progress.phase == "backing-up" {
+            self.backup.get_or_insert((now, None));
+        } else if let Some((_, ended)) = &mut self.backup {
+            ended.get_or_insert(now);
+        }
         // Most revisions pass these phases in a moment.
         let is_brief = matches!(progress.phase.as_str(), "waiting" | "fetching" | "routing");
         if self.summary != progress.summary {
@@ -60,6 +67,13 @@ impl Seen {
         }
         self.summary = progress.summary;
         self.end = progress.end;
+    }
+
+    /// Says how long the deploy has waited for its backup.
+    pub(super) fn backup_time(&self) -> Option<Line> {
+        let (began, ended) = self.backup?;
+        let seconds = (ended? - began).max(1.0);
+        Some(Line::text(&format!("The backup before this deploy took {seconds:.0} s. --no-backup spares that wait.")))
     }
 
     pub(super) fn rows(&self, now: f64) -> Vec<Row> {
@@ -144,6 +158,17 @@ mod tests {
         assert!(lines("starting", "not healthy for 9 s", 9.0).is_empty());
         assert_eq!(lines("done", "", 10.0), ["web: done"]);
         assert!(lines("done", "", 99.0).is_empty());
+    }
+
+    #[test]
+    fn the_wait_for_a_backup_is_timed() {
+        let mut seen = Seen::default();
+        for (phase, now) in [("fetching", 0.0), ("backing-up", 2.0), ("backing-up", 5.0), ("applying", 9.0)] {
+            assert!(seen.backup_time().is_none());
+            seen.learn(DeployProgress { phase: phase.into(), ..DeployProgress::default() }, now);
+        }
+        seen.learn(DeployProgress::default(), 30.0);
+        assert!(seen.backup_time().unwrap().render(false).contains("took 7 s"));
     }
 
     #[test]

@@ -86,7 +86,7 @@ impl<'a> Watcher<'a> {
         }
         match end {
             Ok(end) if end.exit_code == 0 && !self.flags.quiet => {
-                to_stdout(&[Line::default()]);
+                to_stdout(&Vec::from_iter([Line::default()].into_iter().chain(seen.backup_time())));
                 self.finish(&end);
                 // The addresses are a courtesy, and the deploy has succeeded without them.
                 if let Ok(detail) = self.api.get::<StackDetail>(&path(stack)).await {

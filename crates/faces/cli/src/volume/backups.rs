@@ -40,8 +40,11 @@ pub struct BackupArgs {
     /// Back up all volumes that have a home; this is the default
     #[arg(long)]
     all: bool,
-    /// Count the named volumes' dumps even if they have shrunk to less than half
-    #[arg(long, requires = "volumes")]
+    /// Back this volume up although its dump or folder has shrunk, and give up the comparison with its last backup
+    #[arg(long, value_name = "VOLUME", conflicts_with = "choice", add = complete::volumes())]
+    pub(crate) give_up: Vec<String>,
+    /// An earlier form of --give-up
+    #[arg(long, hide = true, requires = "volumes")]
     accept_smaller: bool,
     #[command(flatten)]
     waiting: Waiting,
@@ -84,7 +87,7 @@ pub struct RestoreArgs {
     /// Node that gets the data [default: the home if it is up, or else a node that can run the services]
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
     node: Option<String>,
-    /// Restore only this file or folder, from the volume's root, while the tasks run
+    /// Restore only this file or folder, from the volume's root; no program may have it open
     #[arg(long, conflicts_with_all = ["stack", "all", "new_name", "node"], value_parser = NonEmptyStringValueParser::new())]
     path: Option<String>,
     /// Command that reads a hook's dump into a new, empty database [default: the label skep.backup.hook.load]
@@ -102,8 +105,8 @@ pub struct RestoreArgs {
     waiting: Waiting,
 }
 
-#[derive(Args)]
-struct Waiting {
+#[derive(Args, Default)]
+pub(super) struct Waiting {
     /// Print the id of the run and return at once; `skep volume inspect` shows its progress
     #[arg(short, long)]
     detach: bool,
@@ -137,7 +140,8 @@ pub(crate) async fn snapshots(api: &Api, volumes: &[String], stack: Option<&str>
 }
 
 pub(crate) async fn back_up(api: &Api, arguments: BackupArgs) -> anyhow::Result<()> {
-    let BackupArgs { volumes, stack, all, accept_smaller, waiting } = arguments;
+    let BackupArgs { volumes, stack, all, give_up, accept_smaller, waiting } = arguments;
+    let (volumes, accept_smaller) = if give_up.is_empty() { (volumes, accept_smaller) } else { (give_up, true) };
     let all = all || (volumes.is_empty() && stack.is_none());
     let started =
         request_backup(api, &BackupRequest { volumes, stack: stack.unwrap_or_default(), all, accept_smaller }).await?;
@@ -185,6 +189,11 @@ pub(crate) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result
         path: arguments.path.unwrap_or_default(),
         load: arguments.load.unwrap_or_default(),
     };
+    restore_as_asked(api, request, &arguments.waiting).await
+}
+
+/// A request with `dry_run` is shown first, and carried out if the user agrees.
+pub(super) async fn restore_as_asked(api: &Api, request: RestoreRequest, waiting: &Waiting) -> anyhow::Result<()> {
     let mut started = request_restore(api, &request).await?;
     consent::explain(&started.consequences);
     if request.dry_run {
@@ -194,5 +203,5 @@ pub(crate) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result
         }
         started = request_restore(api, &RestoreRequest { dry_run: false, plan: started.plan, ..request }).await?;
     }
-    arguments.waiting.finish(api, &started.run_id).await
+    waiting.finish(api, &started.run_id).await
 }

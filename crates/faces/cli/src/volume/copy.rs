@@ -18,13 +18,16 @@ pub struct CopyArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
     pub(super) to: String,
     #[command(flatten)]
-    flags: TargetFlags,
+    pub(super) flags: TargetFlags,
 }
 
 #[derive(Args)]
 pub(super) struct TargetFlags {
-    /// Replace the data that the volume has. Its tasks restart, and the old data is set aside for a day
-    #[arg(long)]
+    /// Replace the data that this volume has. Its tasks restart, and the old data is set aside for a day
+    #[arg(long, value_name = "VOLUME", add = complete::volumes())]
+    pub(super) give_up: Option<String>,
+    /// An earlier form of --give-up
+    #[arg(long, hide = true)]
     replace: bool,
     /// Hostname or id of the node that gets the data [default: the volume's home, or the swarm chooses]
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
@@ -43,7 +46,7 @@ impl TargetFlags {
             name: name.to_owned(),
             node: self.node.clone().unwrap_or_default(),
             labels: Labels::from_iter(self.stack.clone().map(|stack| (STACK_LABEL.to_owned(), stack))),
-            replace: self.replace,
+            replace: self.replace || self.give_up.as_deref() == Some(name),
             provisional: false,
         }
     }

@@ -30,11 +30,11 @@ const CHUNKS_AHEAD: usize = 16;
 /// Make a folder or a tar of this machine the data of a volume
 ///
 /// Owners, modes, times and links are kept. The volume changes only when all files are on its node's disk. A folder
-/// must not change while it is read, so stop a database that runs on it. A volume that has data needs --replace.
+/// must not change while it is read, so stop a database that runs on it. A volume that has data needs --give-up.
 #[derive(Args)]
 #[command(after_help = "Examples:
   skep volume import shop_uploads ./uploads
-  skep volume import shop_data monday.tar.gz --replace
+  skep volume import shop_data monday.tar.gz --give-up shop_data
   sudo tar -C ./pg -c . | skep volume import shop_data -")]
 pub struct ImportArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
@@ -43,7 +43,7 @@ pub struct ImportArgs {
     #[arg(value_name = "FOLDER|FILE|-", value_hint = ValueHint::AnyPath)]
     source: PathBuf,
     #[command(flatten)]
-    flags: TargetFlags,
+    pub(super) flags: TargetFlags,
 }
 
 /// Files of this machine that a deploy brings into the swarm.

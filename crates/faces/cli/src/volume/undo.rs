@@ -1,20 +1,73 @@
-//! Follows `skep volume undo` and `purge` until the hosts have done their part.
+//! `skep volume undo`, the one way back to any earlier state, and the wait of `purge`.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use skep_api::backup::RestoreRequest;
 use skep_model::overview::VolumeRow;
 use skep_model::text::plain;
 
+use super::backups::{self, Waiting};
 use super::progress::Poller;
-use super::{Sacrifice, VOLUMES, path};
+use super::{Sacrifice, VOLUMES, history, path};
 use crate::api::Api;
-use crate::consent;
+use crate::complete;
+use crate::consent::{self, Consent};
 
 /// Time for which a purge waits for the nodes. A node that is down deletes its copies when it returns.
 const PURGE_AWAITED: Duration = Duration::from_secs(10);
 
-pub(super) async fn undo(api: &Api, name: &str, copy: Option<String>, dry_run: bool) -> anyhow::Result<()> {
+#[derive(Args)]
+pub struct UndoArgs {
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+    pub(super) volume: String,
+    /// Id from `skep volume history` [default: the newest copy that is set aside]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    state: Option<String>,
+    /// An earlier form of the state
+    #[arg(long, hide = true, conflicts_with = "state")]
+    copy: Option<String>,
+    /// Say which state would be taken, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// A copy comes back without a question, because the next undo reverses that at once.
+pub(super) async fn run(api: &Api, UndoArgs { volume, state, copy, dry_run, consent }: UndoArgs) -> anyhow::Result<()> {
+    let Some(id) = state else { return bring_copy_back(api, &volume, copy, dry_run).await };
+    let row: VolumeRow = api.get(&path(&volume)).await?;
+    let known = row.earlier_states.iter().find(|state| state.id == id).cloned();
+    let found = match known {
+        Some(state) => Some(state),
+        None => history::all_states(api, row).await.into_iter().find(|state| id.starts_with(&state.id)),
+    };
+    let state = found.with_context(|| format!("{volume} has no state {id}: see `skep volume history {volume}`"))?;
+    match state.kind.as_str() {
+        history::SNAPSHOT => {
+            let second = state.place.starts_with(history::SECOND_TARGET);
+            let request = RestoreRequest { volume, snapshot: id, second, dry_run: true, ..RestoreRequest::default() };
+            if dry_run {
+                return backups::request_restore(api, &request).await.map(|it| consent::explain(&it.consequences));
+            }
+            backups::restore_as_asked(api, RestoreRequest { dry_run: !consent.force, ..request }, &Waiting::default())
+                .await
+        }
+        "standby" => {
+            let promotion = Sacrifice::Promote { node: state.place, copy: None };
+            if dry_run {
+                return promotion.submit(api, &volume, true).await.map(|sentences| consent::explain(&sentences));
+            }
+            super::with_consent(api, &volume, &promotion, &consent).await
+        }
+        _ => bring_copy_back(api, &volume, Some(id), dry_run).await,
+    }
+}
+
+async fn bring_copy_back(api: &Api, name: &str, copy: Option<String>, dry_run: bool) -> anyhow::Result<()> {
     consent::explain(&Sacrifice::Undo { copy }.submit(api, name, dry_run).await?);
     if dry_run {
         return Ok(());

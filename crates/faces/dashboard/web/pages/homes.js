@@ -157,6 +157,21 @@ function backupSection({ Name, Stack, Backup }) {
     ${backupTarget() && [mayChange(Stack) && snapshots, runs]}`;
 }
 
+/** @param {VolumeRow} volume */
+function statesSection({ Name, EarlierStates }) {
+  /** @type {Column<StateRow>[]} */
+  const columns = [
+    ["Kind", (earlier) => earlier.Kind],
+    dateColumn("Time", (earlier) => earlier.Moment),
+    ["Place", (earlier) => earlier.Place],
+    ["Way back", (earlier) => `skep volume undo ${Name} ${earlier.ID}`],
+  ];
+  return html`
+    <h2>Earlier states</h2>
+    <p class="dim">The newest comes first. Of the snapshots, each target's last is here.</p>
+    ${table("earlier states", { data: EarlierStates }, columns)}`;
+}
+
 /** @param {{ name: string }} props */
 export function Home({ name }) {
   const volume = swarm.Volumes.get(name);
@@ -194,6 +209,7 @@ export function Home({ name }) {
     ${failure(Failure ? `A move failed at ${date(Failure.At)}: ${Failure.Reason}.${retry}` : "")}
     ${Failover && html`<p class="note">${Failover.Summary}</p>`}
     ${volume.Replication && replicationSection(name, volume.Replication)}
+    ${volume.EarlierStates?.length ? statesSection(volume) : null}
     ${Standby && standbySection(name, Standby)}
     ${backupSection(volume)}
     <h2>Other copies</h2>

@@ -6,8 +6,7 @@ import { words } from "./draft.js";
 
 const PULL = "Look up the newest image of each tag";
 const WRITERS = "After a failure, also roll back services that have written to their volumes";
-const LEAVE = "Volumes to go on without (--leave-data)";
-const REPLACE = "Paths whose files replace the tasks' (--replace-files)";
+const GIVE_UP = "Volumes, paths and variables to give up (--give-up)";
 
 /**
  * An operator chooses among the stacks of the role.
@@ -26,7 +25,7 @@ export const optionFields = (profiles, more) => html`
         ${field("Profiles", { required: false, placeholder: "separated by commas", ...profiles })}
         ${field("Monitor period", { required: false, placeholder: "time that new tasks must last, such as 30s" })}
         ${more}
-        ${[LEAVE, REPLACE].map((label) => field(label, { required: false, placeholder: "separated by commas" }))}
+        ${field(GIVE_UP, { required: false, placeholder: "separated by commas" })}
       </div>
       ${[PULL, WRITERS].map((label) => field(label, { type: "checkbox", required: false }))}
     </div>
@@ -38,7 +37,9 @@ export function optionQuery(values) {
   if (values[PULL]) query.set("pull", "1");
   if (values[WRITERS]) query.set("rollback-writers", "1");
   if (values["Monitor period"].trim()) query.set("monitor", values["Monitor period"].trim());
-  for (const volume of words(values[LEAVE])) query.append("leave-data", volume);
-  for (const path of words(values[REPLACE])) query.append("replace-files", path);
+  for (const name of words(values[GIVE_UP])) {
+    query.append("leave-data", name);
+    if (name.startsWith(".")) query.append("replace-files", name);
+  }
   return query;
 }

@@ -69,7 +69,7 @@ pub(super) fn choose(name: &str, present: Present, may_be_outdated: bool, consen
         Present::Empty => Ok(Choice::Fill),
         Present::Different(_) if consent.may_replace => Ok(Choice::Replace),
         Present::Different(difference) => Err(format!(
-            "skep has other data under this name ({difference}); add `--replace {name}` to take dockerd's and keep \
+            "skep has other data under this name ({difference}); add `--give-up {name}` to take dockerd's and keep \
              skep's as another volume, or `--skip volume/{name}` to go on with skep's"
         )),
     }
@@ -105,7 +105,7 @@ mod tests {
         let with = |is_current, may_replace| {
             choose("data", Present::Different(String::new()), true, Consent { is_current, may_replace })
         };
-        assert!(with(true, false).unwrap_err().contains("--replace data"));
+        assert!(with(true, false).unwrap_err().contains("--give-up data"));
         assert!(with(false, true).unwrap_err().contains("--current data"));
         assert_eq!(with(true, true), Ok(Choice::Replace));
         assert_eq!(choose("data", Present::Equal, true, Consent::default()), Ok(Choice::Skip));

@@ -302,7 +302,7 @@ impl<'a> Adoption<'a> {
                 let (name, files) = (&object.name, object.files.as_deref().unwrap_or(&copy).display());
                 format!(
                     "the swarm has it on another node, or it was removed during the copy. To replace the swarm's data \
-                     with this host's, run `skep volume import --replace {name} {files}` against a manager"
+                     with this host's, run `skep volume import {name} {files} --give-up {name}` against a manager"
                 )
             })?;
             if let Err(error) = move_into_place(&copy, kind.directory(&created)?) {

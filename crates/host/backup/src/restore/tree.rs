@@ -11,18 +11,22 @@ use rustic_core::repofile::{Node, NodeType};
 use rustic_core::{IndexedFullStatus, TreeId};
 use rustix::fs::{AtFlags, linkat};
 use rustix::io::Errno;
+use skep_model::seed::names::JOURNAL_SUFFIXES;
 
 use super::browse::find;
 use super::content::{self, Output, Piece, Queue};
 use super::{Staging, entry, unwritable};
 use crate::cipher::sha256;
 use crate::error::{Error, Result};
+use crate::losses;
 use crate::repository::Session;
 use crate::snapshot::DATA_FOLDER;
 use crate::walk::MAX_DEPTH;
 
-/// Creates the snapshot's files as `_data` in the staging folder: all, or the relative path `only`.
+/// Creates the snapshot's files as `_data` in the staging folder: all, or the relative path `only` with SQLite's
+/// journals of it.
 pub(super) fn extract(session: &Session, root: TreeId, only: &str, staging: Option<&Staging>) -> Result<()> {
+    losses::hide(session)?;
     let indexed = session.checked(session.rustic()?.to_indexed())?;
     let top = find(session, &indexed, root, "")?;
     find(session, &indexed, root, only)?;
@@ -60,7 +64,10 @@ impl Walk<'_> {
             return Err(Error::damaged(format!("{parent_path:?} has an entry with the invalid name {name:?}")));
         }
         let path = parent_path.join(&name);
-        if !path.starts_with(self.only) && !self.only.starts_with(&path) {
+        let suffix = path.as_os_str().as_bytes().strip_prefix(self.only.as_os_str().as_bytes());
+        let is_journal = suffix.is_some_and(|suffix| JOURNAL_SUFFIXES.iter().any(|known| known.as_bytes() == suffix));
+        let is_wanted = path.starts_with(self.only) || self.only.starts_with(&path) || (is_journal && node.is_file());
+        if !is_wanted {
             return Ok(());
         }
         let failed = |error: io::Error| unwritable(&path, &error);
@@ -144,7 +151,7 @@ impl Walk<'_> {
 }
 
 fn unindexed(path: &Path) -> Error {
-    Error::damaged(format!("data of {path:?} is in no index"))
+    Error::damaged(format!("data of {path:?} is missing"))
 }
 
 fn is_plain_name(name: &OsStr) -> bool {

@@ -183,6 +183,39 @@ fn damage_fails_the_test_restore_and_the_restore_and_stops_retention() {
     assert_eq!((snapshots.len(), damaged), (1, vec![newest.id]));
 }
 
+/// The backup after the loss is whole, and pruning goes on once the broken snapshot has expired.
+fn check_mended_after(lose: fn(&Fixture)) {
+    let fixture = Fixture::new();
+    fs::create_dir(fixture.path("volume/folder")).unwrap();
+    fixture.write("folder/unchanged", noise(100));
+    first_backup(&fixture);
+    lose(&fixture);
+    let later = fixture.back_up_live().unwrap();
+    assert_same(&fixture.path("volume"), &fixture.restore(&later, "restored").unwrap());
+    fixture.keep_last().unwrap();
+    assert_same(&fixture.path("volume"), &fixture.restore_by_restic(&later).join("_data"));
+    fixture.check_by_restic();
+}
+
+#[test]
+fn a_pack_that_the_target_has_lost_is_sent_again() {
+    check_mended_after(|fixture| fs::remove_file(largest_pack(fixture)).unwrap());
+}
+
+#[test]
+fn a_pack_that_the_target_has_cut_short_is_sent_again() {
+    check_mended_after(|fixture| {
+        File::options().write(true).open(largest_pack(fixture)).unwrap().set_len(100).unwrap()
+    });
+}
+
+#[test]
+fn folders_that_the_target_has_lost_are_sent_again() {
+    check_mended_after(|fixture| {
+        files_in(&fixture.path("target").join(NAME).join("data")).iter().for_each(|it| fs::remove_file(it).unwrap());
+    });
+}
+
 #[test]
 fn a_restore_needs_a_new_folder_with_room_and_clears_what_a_killed_one_left() {
     let mut fixture = Fixture::new();

@@ -22,6 +22,7 @@ use crate::error::{EngineError, Result};
 use crate::handle::Container;
 use crate::rootfs::overlay::Overlay;
 use crate::rootfs::{self, RootDir};
+use crate::volume::open_files::{OpenFor, programs_by_file};
 use crate::volume::{Access, Populate};
 
 /// Mount points of the kernel's file systems in a running container. A copy of its root leaves out their content.
@@ -139,6 +140,7 @@ impl Engine {
                 keeps_directories: options.keeps_directories,
                 owner,
                 first_id: engine.confinement(&record)?.first_id,
+                find_open_files: Some(|| programs_by_file(OpenFor::Writing)),
             };
             let root = root.try_clone().map_err(EngineError::file("failed to open", "/"))?;
             skep_image::unpack_files(input, root, placement).map_err(EngineError::from)

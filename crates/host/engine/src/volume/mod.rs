@@ -18,6 +18,7 @@ mod files;
 mod fill;
 pub(crate) mod gate;
 mod local;
+pub(crate) mod open_files;
 mod put_back;
 mod store;
 mod types;
@@ -27,6 +28,7 @@ pub use error::VolumeError;
 pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
+pub use open_files::{OpenFile, open_file};
 pub use put_back::put_back;
 pub use store::{
     DeviceOffer, HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files, is_device_folder,

@@ -1,10 +1,12 @@
 //! Puts one restored path into a volume while tasks use it. No link is followed, since a task may have made it.
 
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::{fs, io};
 
 use rustix::fs::{Mode, OFlags, RenameFlags, fsync, open, openat, renameat_with};
 use rustix::io::Errno;
+use skep_model::seed::names::JOURNAL_SUFFIXES;
 
 use super::copy;
 
@@ -27,18 +29,34 @@ pub fn put_back(restored: &Path, volume: &Path, path: &str, suffix: &str) -> io:
     moved.and(fs::remove_dir_all(&draft))
 }
 
+/// SQLite would apply the journal of one state of a database to another, so journals go with their file.
+fn move_journals((from, old): (&OwnedFd, &str), (to, new): (&OwnedFd, &str)) -> io::Result<()> {
+    for suffix in JOURNAL_SUFFIXES {
+        match renameat_with(from, format!("{old}{suffix}"), to, format!("{new}{suffix}"), RenameFlags::NOREPLACE) {
+            Ok(()) | Err(Errno::NOENT | Errno::NAMETOOLONG) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+    Ok(())
+}
+
 fn rename_into(restored: &Path, volume: &Path, path: &str, suffix: &str) -> io::Result<()> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let (mut from, mut to) = (open(restored, flags, Mode::empty())?, open(volume, flags, Mode::empty())?);
     let mut names = path.split('/').peekable();
     while let Some(name) = names.next() {
+        let kept = format!(".{}.{suffix}", &name[..name.floor_char_boundary(MAX_NAME_BYTES)]);
+        let is_last = names.peek().is_none();
+        if is_last {
+            move_journals((&to, name), (&to, &kept))?;
+            move_journals((&from, name), (&to, name))?;
+        }
         match renameat_with(&from, name, &to, name, RenameFlags::NOREPLACE) {
-            Err(Errno::EXIST) if names.peek().is_some() => {
+            Err(Errno::EXIST) if !is_last => {
                 from = openat(&from, name, flags, Mode::empty())?;
                 to = openat(&to, name, flags, Mode::empty())?;
             }
             Err(Errno::EXIST) => {
-                let kept = format!(".{}.{suffix}", &name[..name.floor_char_boundary(MAX_NAME_BYTES)]);
                 renameat_with(&from, name, &to, &kept, RenameFlags::NOREPLACE)?;
                 renameat_with(&to, &kept, &to, name, RenameFlags::EXCHANGE)?;
             }
@@ -49,4 +67,23 @@ fn rename_into(restored: &Path, volume: &Path, path: &str, suffix: &str) -> io::
         }
     }
     Ok(fsync(&to)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_and_its_journals_are_replaced_together() {
+        let [restored, volume] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        for (folder, names, text) in
+            [(&restored, "app.db app.db-wal", "old"), (&volume, "app.db app.db-wal app.db-shm", "new")]
+        {
+            names.split(' ').for_each(|name| fs::write(folder.path().join(name), text).unwrap());
+        }
+        put_back(restored.path(), volume.path(), "app.db", "before").unwrap();
+        let read = |name| fs::read_to_string(volume.path().join(name)).unwrap_or_default();
+        assert_eq!(["app.db", "app.db-wal", "app.db-shm"].map(read), ["old", "old", ""]);
+        assert_eq!([".app.db.before", ".app.db.before-wal", ".app.db.before-shm"].map(read), ["new"; 3]);
+    }
 }

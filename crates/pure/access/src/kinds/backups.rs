@@ -11,7 +11,8 @@ use skep_model::volume::{Home, Volume};
 use skep_store::{ObjectKey, View};
 
 use super::backup_target;
-use super::volumes::{cannot, find, hostname, is_at_home, report_of};
+use super::volume_facts::{hostname, is_at_home};
+use super::volumes::{cannot, find, report_of};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::operator::Operator;

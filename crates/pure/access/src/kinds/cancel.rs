@@ -9,7 +9,8 @@ use skep_model::volume::{MoveCause, Volume, VolumeStatus};
 use skep_store::View;
 
 use super::backups::list;
-use super::volumes::{cannot, check_has_homes, hostname};
+use super::volume_facts::hostname;
+use super::volumes::{cannot, check_has_homes};
 use crate::admitted::Admitted;
 use crate::denied::Result;
 use crate::operator::{Operator, Verdict};

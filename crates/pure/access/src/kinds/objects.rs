@@ -10,7 +10,7 @@ use skep_model::workload::Remains;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, Refused, View};
 
-use super::{changed_mounts, second_writer, services};
+use super::services;
 use crate::admitted::Admitted;
 use crate::audit::AuditLine;
 use crate::caller::Caller;
@@ -167,16 +167,10 @@ fn put_service(
     match present {
         Some(present) if present.spec == spec => {}
         Some(present) => {
-            second_writer::check_replicas(Some(&present.spec), &spec)?;
-            second_writer::check_more_pods(view, &present.spec, &spec)?;
-            admitted.reply.warnings.extend(changed_mounts::check_update(request, &present.spec, &spec)?);
             batch.guard.versions.push((ObjectKey::Service(present.id.clone()), present.meta.version));
             batch.changes.push(Change::SetServiceSpec { service_id: present.id.clone(), spec: Box::new(spec) });
         }
         None => {
-            second_writer::check_twin(request, &spec, |_| false)?;
-            second_writer::check_replicas(None, &spec)?;
-            admitted.reply.warnings.extend(changed_mounts::check_creation(request, &spec)?);
             // This changes nothing, and is refused if the stack's first deploy has come before it.
             let stack = spec.labels.get(STACK_LABEL).map(|stack| ResourceKey::of::<Stack>(stack));
             batch.changes.extend(stack.map(|key| Change::Delete { key, version: 0 }));

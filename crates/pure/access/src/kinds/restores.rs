@@ -19,11 +19,13 @@ pub use self::source::why_not_loadable;
 pub(crate) use self::source::{in_place, isolated};
 use super::backup_target;
 use super::backups::{create_run, list};
-use super::volumes::{hostname, is_at_home, report_of, size};
+use super::volume_facts::{hostname, is_at_home, is_up};
+use super::volumes::{report_of, size};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Listing};
 use crate::intent::RestoreWish;
+use crate::kinds::earlier_states;
 use crate::request::Request;
 use crate::selection::{Selection, invalid_name};
 use crate::volume_use::mounts_volume;
@@ -57,6 +59,13 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     }
     let volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
     volumes.keys().try_for_each(|name| check_restorable(view, name)).map_err(refuse)?;
+    let listed = request.facts.listings.as_deref().map(|listings| (wish.slot, listings));
+    for (name, Restoration { snapshot, .. }) in volumes.iter().filter(|_| wish.new_name.is_empty()) {
+        let is_named = !wish.snapshot.is_empty();
+        let choice =
+            earlier_states::Choice { volume: name, id: snapshot.short_id(), moment: snapshot.moment, is_named };
+        notes.extend(earlier_states::name_newer(view, &choice, listed, request.facts.now).map_err(refuse)?);
+    }
     let consequences = consequences(view, &volumes, node.as_ref(), request.facts.now);
     let sources = volumes.iter().map(|(name, source)| format!("{name} from {}", source.snapshot.short_id()));
     let mut admitted = create_run(request, "volume.restore", list(sources), run(Work::Restore { volumes, node }))?;
@@ -125,7 +134,7 @@ fn of_path(view: &View, name: &str, snapshot: &Snapshot, path: &str) -> std::res
         return Err("its present data is out of reach; restore the volume without a path".to_owned());
     }
     let sentence = format!(
-        "{path} in {name} returns to snapshot {}, from {}, while the tasks run. What is there now stays beside it, as \
+        "{path} in {name} returns to snapshot {}, from {}, unless a program has it open. What is there now stays beside it, as \
          .NAME.before-restore-TIME.",
         snapshot.short_id(),
         snapshot.moment.whole_seconds()
@@ -263,6 +272,10 @@ fn effect_on(view: &View, name: &str, source: &Restoration, now: Timestamp) -> S
     );
     let others = hosts_with(view, name);
     sentence += &match view.get::<Volume>(name).map(|volume| &volume.status.home) {
+        Some(Home::Node { node, .. }) if !is_up(view, node) => format!(
+            "becomes its data on another node, since {} is down. Everything that was written since is given up.",
+            hostname(view, node)
+        ),
         Some(Home::Node { node, .. }) => {
             format!("replaces its data on {}. Everything that was written since is given up.", hostname(view, node))
         }

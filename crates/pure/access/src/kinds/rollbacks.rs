@@ -11,7 +11,6 @@ use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey};
 
 use super::accounts::has_operator;
-use super::changed_mounts;
 use super::quotas;
 use super::rollback_choice::rolling_back_config;
 use super::two_copies;
@@ -38,9 +37,8 @@ pub(crate) fn on_request(request: &Request<'_>, reference: &str, version: u64) -
     };
     let change = Change::RollbackService { service_id: service.id.clone(), status, automatic: false };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
-    let left_data = changed_mounts::check_rollback(request, &service.spec, previous)?;
     let conversions = two_copies::pitfalls(request.view, previous);
-    Ok(request.owning(labelled_objects(previous), admitted).warning(left_data).warning(conversions))
+    Ok(request.owning(labelled_objects(previous), admitted).warning(conversions))
 }
 
 pub(crate) fn after_failure(request: &Request<'_>, service_id: &ServiceId, status: &UpdateStatus) -> Result<Admitted> {

@@ -17,7 +17,6 @@ use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
 use super::{automation, backup_target, followed_images, networks, pods, rollback_choice};
-use super::{changed_mounts, second_writer};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -50,13 +49,10 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
 
     check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
-    second_writer::check_order(None, &spec)?;
-    second_writer::check_twin(request, &spec, |other| other.spec.name == spec.name)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
     let mut pitfalls = pitfalls(request, &spec);
-    pitfalls.extend(changed_mounts::check_creation(request, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
@@ -105,9 +101,6 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
-    second_writer::check_order(Some(present), &spec)?;
-    second_writer::check_more_pods(request.view, present, &spec)?;
-    pitfalls.extend(changed_mounts::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     pitfalls.extend(super::protections::warn_of_new_image(request.view, service, &spec));
 

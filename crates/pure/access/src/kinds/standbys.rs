@@ -7,9 +7,11 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use super::backups::list;
-use super::volumes::{cannot, check_lacks_data, find, hostname, is_up, report_of, size};
+use super::volume_facts::{hostname, is_up};
+use super::volumes::{cannot, check_lacks_data, find, report_of, size};
 use crate::admitted::Admitted;
 use crate::denied::Result;
+use crate::kinds::earlier_states::{Choice, STANDBY, name_newer};
 use crate::request::Request;
 
 /// Whether a promotion on this node means the standby: it names no node, or the one that has a whole standby.
@@ -21,7 +23,8 @@ pub(crate) fn is_meant(view: &View, name: &str, node: &str) -> bool {
     node.is_empty() || has_standby().is_some()
 }
 
-pub(crate) fn promote(request: &Request<'_>, name: &str) -> Result<Admitted> {
+/// `is_named` is false if the user has named no node.
+pub(crate) fn promote(request: &Request<'_>, name: &str, is_named: bool) -> Result<Admitted> {
     let view = request.view;
     let volume = find(view, name)?;
     let refuse = |reason: String| cannot("promote the standby of", name, &reason);
@@ -53,6 +56,8 @@ pub(crate) fn promote(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let age = in_words(request.facts.now.since(moment));
     let mut consequences =
         vec![format!("The volume {name} goes on with its standby{} on {host}, which is {age} old.", size(copy.bytes))];
+    let choice = Choice { volume: name, id: STANDBY, moment, is_named };
+    consequences.extend(name_newer(view, &choice, None, request.facts.now).map_err(refuse)?);
     if standby.group.len() > 1 {
         let others = list(standby.group.iter().filter(|member| *member != name));
         consequences.push(format!("The standbys of {others} show the same moment, and are promoted with it."));

@@ -8,6 +8,7 @@ pub(crate) mod former_names;
 pub(crate) mod plan;
 mod presence;
 
+use skep_model::backup::Protection;
 use skep_model::resource::{Resource, Stored};
 use skep_model::volume::{Home, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
@@ -16,7 +17,8 @@ use skep_store::{Change, Format, View};
 use self::plan::plan_on;
 pub(crate) use self::presence::is_provisional;
 use self::presence::{holders, users};
-use super::volumes::{cannot, find, hostname, is_at_home, report_of};
+use super::volume_facts::{hostname, is_at_home};
+use super::volumes::{cannot, find, report_of};
 use crate::admitted::Admitted;
 use crate::denied::Result;
 use crate::request::Request;
@@ -64,7 +66,12 @@ pub(crate) fn complete(
         changes.push(give_up(view, old, now));
     }
     changes.push(view.put(Resource::with_status(name, spec, status)));
-    changes.extend(renamed.and_then(|old| view.protection(old.name)).map(|policy| view.protect(name, policy.clone())));
+    let source = plan.source.as_ref().and_then(|source| view.protection(&source.name));
+    let policy = match renamed {
+        Some(_) => source.cloned(),
+        None => source.filter(|_| view.protection(name).is_none()).map(Protection::for_copy),
+    };
+    changes.extend(policy.map(|policy| view.protect(name, policy)));
     Ok(request.admit_as(action, subject, changes).creating(&plan.node).warning(consequences(view, &plan)))
 }
 

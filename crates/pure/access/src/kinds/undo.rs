@@ -8,9 +8,11 @@ use skep_store::View;
 
 use super::restores::check_restorable;
 use super::transfers::with_data_spent;
-use super::volumes::{cannot, describe, find, hostname, is_at_home, report_of, without_move};
+use super::volume_facts::{hostname, is_at_home};
+use super::volumes::{cannot, describe, find, report_of, without_move};
 use crate::admitted::Admitted;
 use crate::denied::Result;
+use crate::kinds::earlier_states::{Choice, name_newer};
 use crate::request::Request;
 
 /// A copy that its node has set aside, or will as soon as it gets its order.
@@ -73,7 +75,7 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
         let superseded = Vec::from_iter(copies.extract_if(.., |kept| kept.is_superseded(&volume)));
         if let (None, Some(older)) = (copies.last(), superseded.last()) {
             return Err(refuse(format!(
-                "{} is a second copy or was left by a conversion, so it may lack writes. `--copy {}` takes it all the \
+                "{} is a second copy or was left by a conversion, so it may lack writes. `skep volume undo {name} {}` takes it all the \
                  same",
                 older.described(request),
                 older.key
@@ -82,25 +84,32 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     }
     let kept = copies.pop().ok_or_else(|| refuse(none_kept(name, key)))?;
     let (host, taken) = (hostname(view, kept.node), kept.described(request));
-    let report = report_of(view, kept.node)
-        .map_err(|reason| refuse(format!("{reason}, and has the copy; bring it back, or name another with --copy")))?;
+    let report = report_of(view, kept.node).map_err(|reason| {
+        refuse(format!("{reason}, and has the copy; bring it back, or name another from `skep volume history {name}`"))
+    })?;
     if report.volumes.get(name).is_some_and(|present| present.is_homeless) {
         return Err(refuse(format!("{host} has another kind of volume with this name; remove that first")));
     }
     if key.is_none() && kept.is_source_of_move(&volume) {
         let mut reason = format!(
             "a move left {taken}, which lacks all later writes. `skep volume move {name} {host}` takes the present \
-             data back there; `--copy {}` goes on with the older data",
+             data back there; `skep volume undo {name} {}` goes on with the older data",
             kept.key
         );
         if let Some(earlier) = copies.last() {
-            reason += &format!(". `--copy {}` goes further back, to {}", earlier.key, earlier.described(request));
+            reason += &format!(
+                ". `skep volume undo {name} {}` goes further back, to {}",
+                earlier.key,
+                earlier.described(request)
+            );
         }
         return Err(refuse(reason));
     }
 
     let mut status = with_data_spent(view, &volume, now);
     let mut consequences = vec![format!("The volume {name} goes on with {taken}.")];
+    let choice = Choice { volume: name, id: &kept.key, moment: kept.copy.since, is_named: key.is_some() };
+    consequences.extend(name_newer(view, &choice, None, now).map_err(refuse)?);
     status.spent.retain(|spent| !kept.is(spent));
     if let Some(node) = volume.status.home.node() {
         consequences.push(format!(
@@ -199,5 +208,5 @@ fn is_given_up(volume: &Stored<'_, Volume>, node: &NodeId, marker: &Marker) -> b
 
 fn none_kept(name: &str, key: Option<&str>) -> String {
     let which = key.map_or_else(|| "of it".to_owned(), |key| format!("with the key {key:.100}"));
-    format!("no copy {which} is set aside; `skep volume inspect {name}` lists its copies and backups")
+    format!("no copy {which} is set aside; `skep volume history {name}` lists its copies and backups")
 }

@@ -1,8 +1,10 @@
-//! The facts about a volume that the checks of a revision or of an update need.
+//! The facts about a volume and its nodes that several checks need.
 
 use skep_model::NodeId;
+use skep_model::node::NodeState;
+use skep_model::resource::Stored;
 use skep_model::seed::{Survey, SurveyQuery};
-use skep_model::volume::{Home, HostVolumes, Volume};
+use skep_model::volume::{Home, HostVolumes, Origin, Volume};
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
@@ -68,4 +70,23 @@ pub(super) fn survey<'a>(
         Some(survey) => Ok(survey.as_ref()),
         None => Err(Denied::Lacks(Errand::SurveyVolume { name: key.0, home: home.clone(), query: key.1, is_needed })),
     }
+}
+
+pub(super) fn hostname(view: &View, id: &NodeId) -> String {
+    view.node(id).map_or_else(|| format!("the removed node {id}"), |node| node.description.hostname.clone())
+}
+
+/// A node that is only silent counts as up, because its tasks still run.
+pub(super) fn is_up(view: &View, id: &NodeId) -> bool {
+    view.node(id).is_some_and(|node| node.status.state != NodeState::Down)
+}
+
+/// Whether the home is up, and has the data as far as the swarm knows. A node of an older release reports nothing.
+pub(super) fn is_at_home(view: &View, volume: &Stored<'_, Volume>) -> bool {
+    let Home::Node { node, epoch, origin } = &volume.status.home else { return false };
+    let has_data = |report: &HostVolumes| match origin {
+        Some(Origin::Existing | Origin::FirstUse) => report.volumes.contains_key(volume.name),
+        Some(Origin::Empty | Origin::SetAside(_)) | None => report.has(volume.name, &volume.spec.marker(*epoch)),
+    };
+    is_up(view, node) && view.get::<HostVolumes>(node.as_str()).is_none_or(|report| has_data(report.spec))
 }

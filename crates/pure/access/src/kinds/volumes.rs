@@ -1,7 +1,7 @@
 //! Moves volumes, chooses the copy that is their data, and gives data up (ADR 0027). The replies' warnings say what
 //! happens to which copy, so that a client can show them before it asks.
 
-use skep_model::node::{Availability, Node, NodeState};
+use skep_model::node::{Availability, Node};
 use skep_model::resource::{Resource, Stored};
 use skep_model::size::format_bytes;
 use skep_model::task::TaskState;
@@ -12,9 +12,11 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::{Format, LookupError, ObjectKey, View};
 
 use super::pairs;
+use super::volume_facts::{hostname, is_at_home, is_up};
 use crate::admitted::Admitted;
 use crate::block_copies::unfit_for_copies;
 use crate::denied::{Denied, Result};
+use crate::kinds::earlier_states::{Choice, name_newer};
 use crate::request::Request;
 use crate::volume_use::mounts_volume;
 
@@ -108,10 +110,16 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
             format!("Its tasks run only on {host} from now on. The other copies are no longer used, and are kept.")
         }
     };
+    let set_aside = report.set_aside_of(name).find(|(own, _)| origin == Origin::SetAside((*own).clone()));
+    let choice = set_aside.map(|(id, copy)| Choice { volume: name, id, moment: copy.since, is_named: true });
+    let newer = choice.map(|choice| name_newer(view, &choice, None, request.facts.now)).transpose().map_err(refuse)?;
     let mut status = volume.status.clone();
     status.promote(node.id.clone(), origin);
     let admitted = without_move(request, "volume.promote", format!("{name} on {host}"), &volume, status);
-    Ok(admitted.creating(&node.id).warning([format!("The volume {name} goes on with {taken}."), given_up]))
+    Ok(admitted
+        .creating(&node.id)
+        .warning([format!("The volume {name} goes on with {taken}."), given_up])
+        .warning(newer.flatten()))
 }
 
 /// A promotion gives data up, so it is refused while the home can serve.
@@ -295,15 +303,6 @@ pub(super) fn size(bytes: Option<u64>) -> String {
     bytes.map(|bytes| format!(" ({})", format_bytes(bytes))).unwrap_or_default()
 }
 
-pub(super) fn hostname(view: &View, id: &NodeId) -> String {
-    view.node(id).map_or_else(|| format!("the removed node {id}"), |node| node.description.hostname.clone())
-}
-
-/// A node that is only silent counts as up, because its tasks still run.
-pub(super) fn is_up(view: &View, id: &NodeId) -> bool {
-    view.node(id).is_some_and(|node| node.status.state != NodeState::Down)
-}
-
 /// Returns the report of a node that can carry out an order.
 pub(super) fn report_of<'a>(view: &'a View, id: &NodeId) -> std::result::Result<&'a HostVolumes, String> {
     let host = hostname(view, id);
@@ -312,14 +311,4 @@ pub(super) fn report_of<'a>(view: &'a View, id: &NodeId) -> std::result::Result<
     }
     let report = view.get::<HostVolumes>(id.as_str()).map(|stored| stored.spec);
     report.ok_or_else(|| format!("{host} has not reported its volumes; if it runs skep 0.1.0, upgrade it first"))
-}
-
-/// Whether the home is up, and has the data as far as the swarm knows. A node of an older release reports nothing.
-pub(super) fn is_at_home(view: &View, volume: &Stored<'_, Volume>) -> bool {
-    let Home::Node { node, epoch, origin } = &volume.status.home else { return false };
-    let has_data = |report: &HostVolumes| match origin {
-        Some(Origin::Existing | Origin::FirstUse) => report.volumes.contains_key(volume.name),
-        Some(Origin::Empty | Origin::SetAside(_)) | None => report.has(volume.name, &volume.spec.marker(*epoch)),
-    };
-    is_up(view, node) && view.get::<HostVolumes>(node.as_str()).is_none_or(|report| has_data(report.spec))
 }

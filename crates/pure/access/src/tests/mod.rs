@@ -4,6 +4,8 @@ mod automation;
 mod backup_target;
 mod backups;
 mod blobs;
+mod data_rules;
+mod earlier_states;
 mod followed_images;
 mod identities;
 mod leavers;
@@ -209,6 +211,7 @@ impl Swarm {
             }
             Errand::AddRecoveryKey(_) => facts.has_added_key = true,
             Errand::ListSnapshots(_, names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
+            Errand::TryToListSnapshots(_) => facts.listings = Some(self.listings(Vec::new())),
             Errand::MakeSwarmKeys { .. } | Errand::MakeJoinToken { .. } => panic!("the tests of `node` have keys"),
         }
     }

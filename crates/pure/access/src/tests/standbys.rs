@@ -11,7 +11,7 @@ use super::*;
 const GROUP: [&str; 2] = [DATA, "shop_wal"];
 
 /// Both volumes have their home on `n1`, and their standby, with the epoch 2 and these moments, on `n2`.
-fn with_standbys(seconds: [Option<i64>; 2]) -> Swarm {
+pub(super) fn with_standbys(seconds: [Option<i64>; 2]) -> Swarm {
     let mut swarm = volumes::shop();
     for (name, second) in GROUP.into_iter().zip(seconds) {
         swarm.settle(name, "shop");

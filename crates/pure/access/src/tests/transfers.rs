@@ -43,7 +43,7 @@ impl Swarm {
 #[test]
 fn data_is_replaced_only_with_consent_and_is_kept_for_a_day() {
     let mut swarm = shop();
-    assert_refused(swarm.transfer(SHOP, Transfer::Import(to(DATA))), "--replace");
+    assert_refused(swarm.transfer(SHOP, Transfer::Import(to(DATA))), "--give-up");
     let now = swarm.transfer(SHOP, Transfer::Import(over(DATA))).unwrap().batch.at;
     let (_, status) = swarm.data();
     assert_eq!(status.home, Home::Node { node: id("n1"), epoch: 2, origin: Some(Origin::SetAside(staged().key())) });

@@ -77,7 +77,7 @@ impl Swarm {
         self.report("n1", |report| drop(report.volumes.insert(name.into(), local)));
     }
 
-    fn set_aside(&mut self, node: &str, key: &str, second: i64) {
+    pub(super) fn set_aside(&mut self, node: &str, key: &str, second: i64) {
         let copy = SetAsideCopy { name: DATA.into(), since: Timestamp::from_secs(second), ..SetAsideCopy::default() };
         self.report(node, |report| drop(report.set_aside.insert(key.into(), copy)));
     }
@@ -275,7 +275,7 @@ fn replicas_that_write_to_one_name_are_warned_of() {
     assert_eq!(scoped.unwrap().reply.warnings, [""; 0]);
 }
 
-fn undo(copy: Option<&str>) -> Intent {
+pub(super) fn undo(copy: Option<&str>) -> Intent {
     Intent::UndoVolume { name: DATA.into(), copy: copy.map(Into::into) }
 }
 

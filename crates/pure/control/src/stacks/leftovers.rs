@@ -28,7 +28,7 @@ pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
         let revisions = view.revisions(stack.name);
         let good = view.last_good(stack.name);
         remove_networks(plan, stack, &revisions, good);
-        remove_revisions(plan, view, stack, &revisions, good);
+        remove_revisions(plan, view, stack, &revisions);
     }
 }
 
@@ -92,16 +92,16 @@ fn remove_networks(plan: &mut Plan, stack: &Stored<'_, Stack>, revisions: &[&Rev
     }
 }
 
-fn remove_revisions(
-    plan: &mut Plan,
-    view: &View,
-    stack: &Stored<'_, Stack>,
-    all: &[&Revision],
-    good: Option<&Revision>,
-) {
+/// The last two good revisions stay, each with the revision that owns the backup of its data and those between. So no
+/// number of failed deploys ends the way back.
+fn remove_revisions(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>, all: &[&Revision]) {
     let old = &all[..all.len().saturating_sub(KEPT_REVISIONS)];
-    let numbers = old.iter().map(|revision| revision.number);
-    let surplus = Vec::from_iter(numbers.filter(|number| good.is_none_or(|good| good.number != *number)));
+    let mut surplus = Vec::from_iter(old.iter().map(|revision| revision.number));
+    for good in view.good_revisions(stack.name).into_iter().rev().take(if old.is_empty() { 0 } else { 2 }) {
+        let with_backup = skep_access::revision_with_backup_of(view, good).unwrap_or(good.number);
+        let kept = good.number..=with_backup.min(good.number + KEPT_REVISIONS as u64);
+        surplus.retain(|number| !kept.contains(number));
+    }
     if surplus.is_empty() {
         return;
     }

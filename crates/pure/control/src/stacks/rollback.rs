@@ -56,7 +56,7 @@ pub(super) fn step(
         return Next::Wait;
     }
     work.left.extend(replaced_volumes(view, failed).into_iter().map(|volume| {
-        format!("--replace-files may have replaced files in {volume}: `skep volume undo {volume}` brings them back.")
+        format!("The deploy may have replaced files in {volume}: `skep volume undo {volume}` brings them back.")
     }));
     let migrations = migrations_that_ran(view, failed, good);
     if work.left.is_empty() {

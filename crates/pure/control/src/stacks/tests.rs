@@ -6,8 +6,9 @@ mod two_copies;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_model::backup::{BackupTarget, RecoveryKey, ReleaseBackup, Retention, Target, TargetSlot};
 use skep_model::node::Availability;
-use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::resource::{ONLY, Owner, Resource, ResourceKey};
 use skep_model::service::{EndpointSpec, Mode, PortConfig, Service, ServiceSpec, UpdateConfig, UpdateOrder};
 use skep_model::stack::plan::{PlannedAction, StackPlan};
 use skep_model::stack::{Condition, Content, Gate, KEPT_REVISIONS, Source, StackService};
@@ -391,6 +392,26 @@ fn ten_revisions_and_the_last_good_one_are_kept_until_the_stack_is_removed() {
     world.settle();
     assert!(world.view().get::<Stack>(STACK).is_none() && world.view().revisions(STACK).is_empty());
     assert_eq!(world.containers(), 0);
+}
+
+#[test]
+fn no_number_of_failed_deploys_ends_the_way_back_to_the_backup_of_the_last_good_revision() {
+    let mut world = world();
+    let (target, key) = (Target::Folder("/backups".to_owned()), RecoveryKey::new([7; 32]));
+    let target = BackupTarget { target, key, schedule: None, retention: Retention::USUAL };
+    world.apply(vec![world.view().put(Resource::new(ONLY, target))]);
+    world.deploy(shop("done", "api", "web"));
+    world.deploy(shop("done:2", "crash", "web"));
+    let target_since = world.view().backup_target(TargetSlot::First).unwrap().meta.created_at;
+    let (key, backup) = (Revision::key(STACK, 2), ReleaseBackup { target_since, ..ReleaseBackup::default() });
+    let owner = Owner::Resource(ResourceKey::of::<Revision>(&key));
+    world.apply(vec![world.view().put(Resource::new(&key, backup).owned_by(Some(owner)))]);
+    for _ in 0..KEPT_REVISIONS + 2 {
+        world.deploy(shop("crash", "api", "web"));
+    }
+    let good = world.view().last_good(STACK).unwrap();
+    assert_eq!((good.number, skep_access::revision_with_backup_of(world.view(), good)), (1, Some(2)));
+    assert!(world.view().revision(STACK, 3).is_none());
 }
 
 #[test]

@@ -58,7 +58,11 @@ fn main_writer<'a>(uses: &'a Uses, name: &'a str) -> Option<(&'a Service, Policy
 
 /// The policy in force. Returns `None` if the swarm has never seen the labels of a writer.
 pub(super) fn protection(view: &View, uses: &Uses, name: &str) -> Option<Protection> {
-    let stored = view.protection(name).cloned();
+    let of_snapshot = || {
+        let labels = &view.get::<Volume>(name).filter(|_| view.has_full_backups())?.spec.labels;
+        Some(Protection::from_labels(labels)).filter(|policy| *policy != Protection::default())
+    };
+    let stored = view.protection(name).cloned().or_else(of_snapshot);
     let Some(labels) = labels(uses, name) else { return stored };
     let mut protection = stored.unwrap_or_default();
     protection.follow(&labels);

@@ -50,6 +50,11 @@ impl Record {
         })
     }
 
+    /// Whether its home is about to put another copy in place.
+    pub(super) fn is_getting_other_data(&self) -> bool {
+        matches!(self.status.home, Home::Node { origin: Some(Origin::SetAside(_)), .. })
+    }
+
     /// The reason why the home cannot send the data now.
     pub(super) fn out_of_hand(&self, view: &View) -> Option<String> {
         let home = self.status.home.node().filter(|_| !self.is_at_hand(view))?;

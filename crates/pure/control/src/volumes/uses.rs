@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use skep_model::node::{Availability, Node};
 use skep_model::resource::Stored;
 use skep_model::scheduling::TaintEffect;
-use skep_model::service::Service;
+use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
 use skep_model::volume::{Home, Volume};
@@ -18,6 +18,9 @@ use super::record::report;
 use super::{claims, replicas};
 use crate::faults::Part;
 use crate::fit::fits_service;
+
+/// Limit of the replicas of a stopped service whose volumes count as used.
+const MAX_STOPPED_SLOTS: u64 = 1_000;
 
 /// A slot of a service that mounts a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,9 +93,9 @@ impl Uses {
             for (slot, task) in view.tasks_of_service(&service.id).filter_map(|task| Some((task.slot?, task))) {
                 by_slot.entry(slot).or_default().push(task.clone());
             }
-            for slot in slots(view, service) {
+            for (slot, number) in slots(view, service) {
                 let tasks = slot.and_then(|slot| by_slot.remove(&slot)).unwrap_or_default();
-                let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, slot.unwrap_or(1)));
+                let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, number));
                 let waiting = waiting_pod(service, &tasks);
                 // A rollout also makes pods of the earlier template, whose claims may need their first home.
                 if let Some(task) = waiting.as_ref().filter(|task| !service.is_current(task)) {
@@ -261,13 +264,21 @@ fn is_job(view: &View, service: &Service) -> bool {
     service.spec.mode.is_job() || view.is_scheduled(&service.spec)
 }
 
-/// The slots that have a task, or a single `None` for a service without tasks. A job that has ended has none, so that
-/// its constraints no longer hold the data in place.
-fn slots(view: &View, service: &Service) -> BTreeSet<Option<u64>> {
+/// The slots that have a task, each with the number in its volumes' names. A service without tasks has `None` for each
+/// replica, and at least one. A job that has ended has none, so that its constraints no longer hold the data in place.
+fn slots(view: &View, service: &Service) -> BTreeSet<(Option<u64>, u64)> {
     let is_job = is_job(view, service);
     let tasks = view.tasks_of_service(&service.id).filter(|t| if is_job { t.is_live() } else { t.is_wanted() });
-    let slots: BTreeSet<_> = tasks.map(|task| task.slot).collect();
-    if slots.is_empty() && !is_job { BTreeSet::from([None]) } else { slots }
+    let slots: BTreeSet<_> = tasks.map(|task| (task.slot, task.slot.unwrap_or(1))).collect();
+    if !slots.is_empty() || is_job {
+        return slots;
+    }
+    let has_own_volumes = service.spec.task.mounts().any(|mount| mount.source.contains(".Task.Slot"));
+    let replicas = match service.spec.mode {
+        Mode::Replicated { replicas } if has_own_volumes && view.service_stop(&service.id).is_some() => replicas,
+        _ => 1,
+    };
+    (1..=replicas.clamp(1, MAX_STOPPED_SLOTS)).map(|number| (None, number)).collect()
 }
 
 /// Whether an operator's mount names a volume of another stack. Its host rejects the task, and its service must not be

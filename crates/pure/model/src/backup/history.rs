@@ -21,7 +21,7 @@ pub struct BackupHistory {
     pub schedule: Option<Schedule>,
     /// Time since which the volume has had this schedule.
     pub scheduled_since: Timestamp,
-    /// Time up to which every due time has had its run.
+    /// Time up to which every due time has had its run. It is zero while the data is not that of any backup.
     pub covered_until: Timestamp,
     pub last_good: Option<Snapshot>,
     /// The last backup, if it failed.
@@ -64,6 +64,17 @@ impl BackupHistory {
     /// The size with which the next dump is compared.
     pub fn expected_dump_bytes(&self) -> Option<u64> {
         self.dump_bytes.or(self.last_good.as_ref().filter(|last| last.is_dump()).map(|dump| dump.bytes))
+    }
+
+    /// Makes a backup due at once, since the last one does not have the data that is in use now.
+    pub fn note_other_data(&mut self) {
+        if self.schedule.is_some() {
+            self.covered_until = Timestamp::ZERO;
+        }
+    }
+
+    pub fn lacks_present_data(&self) -> bool {
+        self.schedule.is_some() && self.covered_until == Timestamp::ZERO && self.scheduled_since != Timestamp::ZERO
     }
 
     pub fn next_due(&self) -> Option<Timestamp> {

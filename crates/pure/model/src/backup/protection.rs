@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Policy, Retention};
+use super::policy::{KEEP_LABEL, SCHEDULE_LABEL};
+use super::{BackupTarget, Policy, Retention};
 use crate::schedule::Schedule;
+use crate::{Labels, Timestamp};
 
 /// The resource has the volume's name, and is owned by the volume's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,46 @@ impl Protection {
         if labels.is_standby_off || labels.standby.is_some() {
             self.standby = labels.standby;
             self.promote_within = labels.promote_within;
+        }
+    }
+
+    /// Says what a volume loses if `later` replaces this policy, or returns `None` if that protects as well.
+    pub fn loss_in(&self, later: &Self, target: Option<&BackupTarget>, now: Timestamp) -> Option<&'static str> {
+        let period = |policy: &Self| {
+            let schedule = policy.schedule_with(target?.schedule.as_ref())?;
+            let next = schedule.next_after(now)?;
+            Some(schedule.next_after(next)?.since(next))
+        };
+        let retention = |policy: &Self| policy.retention.or(Some(target?.retention)).filter(|_| period(self).is_some());
+        match (period(self), period(later), retention(self).zip(retention(later))) {
+            (Some(_), None, _) => Some("gets no more backups"),
+            (Some(before), Some(after), _) if after > before => Some("gets fewer backups"),
+            (.., Some((before, after))) if before.or_more(after) != after => Some("keeps fewer snapshots"),
+            _ => (self.standby.is_some() && later.standby.is_none()).then_some("loses its standby"),
+        }
+    }
+
+    /// The policy of a copy under another name. It belongs to the data, except that an exemption ends with its use.
+    #[must_use]
+    pub fn for_copy(&self) -> Self {
+        Self { off: self.off.map(|_| Off::UntilUsed), folder: None, ..self.clone() }
+    }
+
+    /// Puts the schedule and the retention into the labels of a snapshot, so that they return with the data.
+    pub fn write_into(&self, labels: &mut Labels) {
+        let schedule = self.schedule.as_ref().map(Schedule::to_string);
+        for (key, value) in [(SCHEDULE_LABEL, schedule), (KEEP_LABEL, self.retention.map(|it| it.to_string()))] {
+            labels.remove(key);
+            labels.extend(value.map(|value| (key.to_owned(), value)));
+        }
+    }
+
+    /// Reverses [`Self::write_into`].
+    pub fn from_labels(labels: &Labels) -> Self {
+        Self {
+            schedule: labels.get(SCHEDULE_LABEL).and_then(|text| text.parse().ok()),
+            retention: labels.get(KEEP_LABEL).and_then(|text| text.parse().ok()),
+            ..Self::default()
         }
     }
 

@@ -18,6 +18,10 @@ const DAY_NANOS: i64 = 24 * HOUR_NANOS;
 const MAX_COUNT: u32 = 10_000;
 /// A longer time between two snapshots may be a jump of the clock.
 const LONGEST_USUAL_GAP: Duration = Duration::from_hours(8 * 24);
+/// Time for which a mistake can be undone.
+const UNDO_TIME: Duration = Duration::from_hours(24);
+/// Limit of the snapshots that stay only for that time. Each is a request in every listing.
+const MAX_KEPT_FOR_UNDO: usize = 300;
 /// 1 January 1970 was a Thursday, and weeks begin on Monday.
 const DAYS_SINCE_MONDAY: i64 = 3;
 
@@ -68,6 +72,7 @@ impl Retention {
     ///
     /// - the newest snapshot, the newest one that is not `live`, and the newest one that is not empty;
     /// - those whose ids are in `keep`, and those that prove the time of another wrong;
+    /// - those of the last day, unless they are scheduled or requested, and the user has chosen the retention;
     /// - those that skep did not make, or that have another [owner](super::Details::owner);
     /// - those dated after `now`. They count for no rule, so a wrong clock cannot push out the real ones;
     /// - those that the rule keeps without the last day's, if these follow a long gap. The clock may be ahead now.
@@ -91,6 +96,9 @@ impl Retention {
         kept.extend(self.kept_of(&candidates).into_iter().chain(self.kept_of(&own)));
         kept.extend([&candidates, &own].into_iter().flat_map(|all| self.kept_of(before_a_jump(all, now))));
         kept.extend(candidates.iter().find(|snapshot| snapshot.bytes > 0).map(|snapshot| &snapshot.id));
+        let recent = candidates.iter().filter(|it| now.since(it.moment) < UNDO_TIME);
+        let for_undo = recent.filter(|it| it.details.is_extra || *self == Self::USUAL);
+        kept.extend(for_undo.take(MAX_KEPT_FOR_UNDO).map(|snapshot| &snapshot.id));
         let exists = |id: &String| snapshots.iter().any(|snapshot| snapshot.id == *id);
         kept.extend(candidates.iter().filter(|it| it.details.supersedes.iter().any(exists)).map(|it| &it.id));
         let consistent = candidates.iter().find(|snapshot| snapshot.consistency != Some(Consistency::Live));
@@ -249,6 +257,16 @@ mod tests {
         let (all, rule) = (snapshots(&hours), Retention { daily: 2, ..Retention::default() });
         assert_eq!(kept(rule, &all, &[]), [hours[1], hours[2], hours[4]]);
         assert!(rule.expired(&all, "", &[], moment("2026-06-02T00")).contains(&&all[1]));
+    }
+
+    #[test]
+    fn no_snapshot_of_the_last_day_goes_unless_a_user_has_asked_for_that() {
+        let hours = Vec::from_iter((1..24).map(|hour| format!("2026-05-31T{hour:02}")));
+        let hours = Vec::from_iter(hours.iter().map(String::as_str));
+        let mut all = snapshots(&hours);
+        assert_eq!(kept(Retention::USUAL, &all, &[]), hours);
+        all[0].details.is_extra = true;
+        assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), [hours[0], hours[22]]);
     }
 
     #[test]

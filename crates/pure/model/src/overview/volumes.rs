@@ -30,6 +30,8 @@ pub struct VolumeRow {
     pub obstacle: String,
     /// Copies other than the home's.
     pub copies: Vec<CopyRow>,
+    /// The states to which it can return, the newest first. Of its snapshots, only each target's last is here.
+    pub earlier_states: Vec<StateRow>,
     /// The move that is requested or under way.
     pub moving: Option<MoveRow>,
     /// End of the last move that succeeded.
@@ -163,6 +165,20 @@ pub struct CopyRow {
     pub set_aside_at: String,
     /// Time at which its host removes it; empty if it is kept.
     pub remove_at: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StateRow {
+    /// The name that `skep volume undo` takes.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// `copy`, `standby` or `snapshot`.
+    pub kind: String,
+    /// It has no later write.
+    pub moment: String,
+    /// A node's hostname, or the name of a target.
+    pub place: String,
 }
 
 impl CopyRow {

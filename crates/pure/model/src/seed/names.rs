@@ -8,7 +8,8 @@ use crate::shipped::split;
 const DATABASE_MARKS: &str = "PG_VERSION ibdata1 aria_log_control WiredTiger data.mdb appendonly.aof.manifest \
     .minio.sys node.lock queries.active";
 const DATABASE_ENDINGS: &str = "bolt db db3 duckdb rdb sqlite sqlite3";
-const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+/// SQLite keeps these files beside a database.
+pub const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 /// Folders that programs fill.
 const DATA_FOLDERS: &str = "log logs upload uploads";
 /// Endings of programs and settings. Programs often write `json`, `txt` and `xml`, so those tell nothing.

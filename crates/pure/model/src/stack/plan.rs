@@ -40,7 +40,7 @@ impl DataPlan {
         match self.copies.iter().find(|volume| self.moves.contains(volume)) {
             None => Ok(()),
             Some(volume) => Err(format!(
-                "nothing was deployed, because --replace-files cannot change the volume {volume} while it moves. \
+                "nothing was deployed, because no files can be replaced in the volume {volume} while it moves. \
                  Deploy the files first and the new constraints afterwards, or wait for the end of the move"
             )),
         }

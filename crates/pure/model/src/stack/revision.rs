@@ -11,6 +11,7 @@ use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
 use crate::service::ServiceSpec;
 use crate::storage::holds_data;
+use crate::volume::database;
 
 /// The resource is named by [`Revision::key`], and owned by its stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -140,18 +141,21 @@ pub struct Source {
 }
 
 impl Content {
-    /// The first service that can change the form of the data: a migration that runs, or a writer with a new image.
-    /// `before` returns a service's spec before the deploy.
+    /// The first service that can change the form of the data: a migration that runs, or a new image of a writer or
+    /// of a database's client. Many clients migrate by themselves, and any service of the stack may be one. `before`
+    /// returns a service's spec before the deploy.
     pub fn data_changer<'a>(&self, before: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Option<&str> {
         let gates = self.services.values().flat_map(|service| &service.gates);
         let migrations =
             BTreeSet::from_iter(gates.filter(|gate| gate.condition == Condition::Completed).map(|gate| &gate.service));
+        let mut containers = self.services.values().flat_map(|service| service.spec.task.containers());
+        let has_database = containers.any(|container| database::mounts(container).next().is_some());
         let changes_data = |name: &String, spec: &ServiceSpec| {
             let old = before(name);
             let had_image = |image: &str| old.is_some_and(|old| old.task.containers().any(|it| it.image == image));
             let mut new = spec.task.containers().filter(|container| !had_image(&container.image));
             (migrations.contains(name) && old != Some(spec))
-                || new.any(|container| container.mounts.iter().any(|mount| !mount.read_only && holds_data(mount)))
+                || new.any(|it| has_database || it.mounts.iter().any(|mount| !mount.read_only && holds_data(mount)))
         };
         self.services.iter().find(|(name, entry)| changes_data(name, &entry.spec)).map(|(name, _)| name.as_str())
     }

@@ -23,6 +23,8 @@ pub struct StackWish {
     pub configs: BTreeMap<String, BlobWish>,
     /// Names of the volumes that must exist on some node.
     pub external_volumes: BTreeSet<String>,
+    /// The variables that the last deploy had, and that the files now find unset, each with its former place.
+    pub lost_variables: BTreeMap<String, String>,
     pub trees: Vec<TreeWish>,
     pub source: Source,
     /// For a preview: the paths of env files and secrets in production's volumes, by volume.

@@ -19,6 +19,8 @@ pub const SCOPE_LABEL: &str = "skep.volume.scope";
 /// Label of a service. With the value `together`, a volume that all replicas use has a home, so they run on one node.
 /// With `apart`, each node has its own.
 pub const REPLICAS_LABEL: &str = "skep.volume.replicas";
+/// Label of a service: `--give-up` for the clients that have no such flag. Commas separate the names.
+pub const LEAVE_LABEL: &str = "skep.volume.leave";
 /// Label of a service: folders of the host, separated by commas, whose mounts follow a home. An empty *marker volume*
 /// stands for each. It has the home, and never moves, because the folder would stay behind.
 pub const FOLDERS_LABEL: &str = "skep.volume.folders";

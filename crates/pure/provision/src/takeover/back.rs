@@ -88,7 +88,7 @@ pub fn late_transfers(
     match copied.map(|volume| &volume.name).find(is_gone) {
         Some(name) => Err(format!(
             "the volume {name} was moved or removed in skep, and Docker would start on its older data. Copy the \
-             newer data into dockerd's volume. Then, or to do without it, add --leave-data {name}"
+             newer data into dockerd's volume. Then, or to do without it, add --give-up {name}"
         )),
         None => Ok(own),
     }
@@ -135,7 +135,7 @@ fn moved_paths(
         let new = Some(source.replace(SLOT_SUFFIX, ".1")).filter(|new| !is_settled(new))?;
         Some(format!(
             "{target} of {name} is now in {new}, and Docker would start on the older data in {old}. Stop {name}, and \
-             copy the data there (see `skep volume export`). Then, or to do without it, add --leave-data {new}"
+             copy the data there (see `skep volume export`). Then, or to do without it, add --give-up {new}"
         ))
     };
     now.into_iter().filter_map(refusal).collect()

@@ -3,10 +3,14 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use skep_model::STACK_LABEL;
 use skep_model::extras::volumes::is_generated_name;
 use skep_model::other_proxy::OtherProxy;
 use skep_model::service::{JOB_COMPLETED_LABEL, KEPT_CONSTRAINTS_LABEL};
 use skep_model::storage::{is_system_path, is_within};
+use skep_model::task::ContainerSpec;
+use skep_model::volume::database;
+use skep_model::volume::mounts::{LEAVE_LABEL, REPLICAS_LABEL};
 
 use super::types::{HostPlan, Object, Plan, Survey};
 use super::volumes;
@@ -221,8 +225,9 @@ impl<'a> Draft<'a> {
         }
         let is_shared = |mount: &&Value| is_volume(mount) && !text(&mount["Source"]).contains("{{");
         if self.containers.len() > 1 && self.hosts.len() == 1 && written.iter().any(is_shared) {
-            self.spec["Labels"]["skep.volume.replicas"] = "together".into();
+            self.spec["Labels"][REPLICAS_LABEL] = "together".into();
         }
+        self.keep_sharing(&written);
         for slot in written.iter().filter(|mount| text(&mount["Source"]).contains(".Task.Slot")) {
             for (position, container) in &self.containers {
                 let used = volumes::mounted(container).find(|mount| mount["Destination"] == slot["Target"]).map(name);
@@ -231,6 +236,27 @@ impl<'a> Draft<'a> {
                     volume.also_returns_to.clone_from(&self.hosts);
                 }
             }
+        }
+    }
+
+    /// Gives the consent that skep needs for data that the service shares already.
+    fn keep_sharing(&mut self, written: &[&Value]) {
+        let stack = |service: &Value| text(&service["Spec"]["Labels"][STACK_LABEL]).to_owned();
+        let strangers = self.survey.services.iter().filter(|other| stack(other) != stack(self.service));
+        let theirs = BTreeSet::from_iter(strangers.flat_map(mounts_of).map(|mount| text(&mount["Source"])));
+        let own = written.iter().map(|mount| text(&mount["Source"])).filter(|source| !is_system_path(source));
+        let shared = Vec::from_iter(own.filter(|source| theirs.contains(source))).join(",");
+        if !shared.is_empty() && !stack(self.service).is_empty() {
+            self.spec["Labels"][LEAVE_LABEL] = shared.into();
+        }
+        let container = &self.spec["TaskTemplate"]["ContainerSpec"];
+        let words = |key: &str| items(&container[key]).iter().map(|word| text(word).to_owned()).collect();
+        let image = text(&container["Image"]).to_owned();
+        let program =
+            ContainerSpec { image, command: words("Command"), args: words("Args"), ..ContainerSpec::default() };
+        let has_replicas = self.spec["Mode"]["Replicated"]["Replicas"].as_u64().is_some_and(|replicas| replicas > 1);
+        if has_replicas && database::is_server(&program) && self.spec["Labels"][REPLICAS_LABEL].is_null() {
+            self.spec["Labels"][REPLICAS_LABEL] = "apart".into();
         }
     }
 

@@ -50,8 +50,17 @@ impl Data {
             // An import reaches only one node.
             let has_spread_writer = mounted.is_spread && mounted.is_written;
             let imports = input.bundle.imports && !has_spread_writer;
-            let mut scan = Scan { input, reader, imports, data: &mut data, root: path, unauthored: Vec::new() };
+            let mut scan = Scan {
+                input,
+                reader,
+                imports,
+                data: &mut data,
+                root: path,
+                unauthored: Vec::new(),
+                has_server_folder: false,
+            };
             let total = scan.visit(path, real, entry);
+            let total = scan.take_what_a_server_wrote(total);
             scan.shrink(total);
         }
         data.unshipped.extend(data.withheld.iter().cloned());
@@ -165,6 +174,8 @@ struct Scan<'a> {
     root: &'a str,
     /// The outermost paths in which nothing looks written by hand.
     unauthored: Vec<(String, Summary)>,
+    /// True if the tree has the folder of a database server.
+    has_server_folder: bool,
 }
 
 impl Scan<'_> {
@@ -221,7 +232,9 @@ impl Scan<'_> {
             Err(_) if is_declared => return self.take_as_data(path, true),
             Err(_) => return Summary { has_files: true, ..total },
         };
-        if is_declared || listed.iter().any(|name| names::marks_database_folder(name)) {
+        let is_of_server = listed.iter().any(|name| names::marks_database_folder(name));
+        self.has_server_folder |= is_of_server && !names::is_disposable(&path[self.root.len()..]);
+        if is_declared || is_of_server {
             return self.take_as_data(path, !listed.iter().all(|name| names::is_placeholder(name)));
         }
         let mut unauthored = Vec::new();
@@ -244,6 +257,25 @@ impl Scan<'_> {
             self.unauthored.extend(unauthored);
         } else if self.imports && total.has_files && names::is_data_folder(path::file_name(path)) && !is_of_tool {
             return self.take_as_data(path, true);
+        }
+        total
+    }
+
+    /// A folder that a server has filled is data as a whole, except for its settings and the files beside them. The
+    /// rest would otherwise be shipped again, into newer data. The project's own folder is a person's, and so is one
+    /// with files of git.
+    fn take_what_a_server_wrote(&mut self, mut total: Summary) -> Summary {
+        let has_project = path::inside(self.root, &self.input.project.directory).is_some();
+        if !self.imports || !self.has_server_folder || has_project || total.has_own_files {
+            return total;
+        }
+        if !total.is_authored() {
+            return self.take_as_data(self.root, true);
+        }
+        let folders = self.unauthored.extract_if(.., |(_, summary)| summary.entries > 1);
+        for (path, summary) in Vec::from_iter(folders.take(MAX_LARGE_PATHS)) {
+            self.take_as_data(&path, true);
+            (total.bytes, total.entries) = (total.bytes.saturating_sub(summary.bytes), total.entries - summary.entries);
         }
         total
     }

@@ -52,6 +52,13 @@ fn databases_uploads_and_declared_paths_are_imported_and_not_shipped() {
 }
 
 #[test]
+fn a_folder_that_a_server_has_filled_is_data_as_a_whole() {
+    let files = [("data/queues/MANIFEST-000001", "\0"), ("data/r.git/refs/heads/main", "old commit")];
+    let (_, wish) = sent(&web_file("volumes: ['./data:/data']"), &files);
+    assert_eq!((Vec::from_iter(&wish.importable), wish.seed.entries.len()), (vec![&String::new()], 0));
+}
+
+#[test]
 fn the_largest_part_of_a_tree_that_is_too_large_to_ship_is_data() {
     let film = "x".repeat(65 << 20);
     let files = [("site/index.html", ""), ("site/logo.png", ""), ("site/media/film", &*film)];

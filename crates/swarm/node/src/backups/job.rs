@@ -128,7 +128,12 @@ impl Work {
     async fn folder_to_save(&self, path: &str, had_files: bool) -> Result<PathBuf> {
         let folder = self.host_folder(path).await?;
         let found = blocking(move || (!had_files || folder.has_files()).then(|| folder.path().to_owned())).await;
-        found.ok_or_else(|| format!("the folder {path} has lost all its files; mount its disk, or run `skep backup now {} --accept-smaller`", self.volume()))
+        found.ok_or_else(|| {
+            format!(
+                "the folder {path} has lost all its files; mount its disk, or run `skep backup now --give-up {}`",
+                self.volume()
+            )
+        })
     }
 
     async fn save_state(&self, details: &Details) -> Result<JobResult> {

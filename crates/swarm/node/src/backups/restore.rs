@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use skep_backup::{Action, Outcome};
-use skep_engine::volume::{HostFolder, put_back};
+use skep_engine::volume::{HostFolder, OpenFile, open_file, put_back};
 use skep_model::Labels;
 use skep_model::backup::{JobResult, Load};
 use skep_model::error::sentence;
@@ -125,6 +125,13 @@ impl Work {
         self.check_marker(marker)?;
         let suffix = format!("before-restore-{:.23}", crate::clock::now().to_string()).replace(':', "");
         blocking(move || {
+            if let Some(OpenFile { path: file, program }) = open_file(&volume, &path) {
+                return Err(format!(
+                    "the program {program} has {} open, and would go on writing to the old file; stop its service \
+                     with `skep stop`, and restore again",
+                    file.display()
+                ));
+            }
             put_back(&restored, &volume, &path, &suffix).map_err(|error| format!("cannot put {path} in place: {error}"))
         })
         .await?;

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use skep_access::{
-    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, Meaning, NewJoinToken, Reply, SwarmKeys, admit,
+    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, Listing, Meaning, NewJoinToken, Reply, SwarmKeys,
+    admit,
 };
 use skep_cluster::ca::{RootRequest, new_token, new_tokens, new_unlock_key, next_root, secret_digest};
 use skep_cluster::{NodeError, Result};
@@ -185,6 +186,11 @@ impl Node {
             Errand::AddRecoveryKey(key) => {
                 Box::pin(self.add_recovery_key(view, &key)).await?;
                 facts.has_added_key = true;
+            }
+            Errand::TryToListSnapshots(slot) => {
+                let unknown =
+                    |error: NodeError| vec![Listing { problem: Some(error.to_string()), ..Listing::default() }];
+                facts.listings = Some(self.backup_catalog(slot, Vec::new()).await.unwrap_or_else(unknown));
             }
             Errand::ListSnapshots(slot, names) => {
                 let listings = self.backup_catalog(slot, names).await?;

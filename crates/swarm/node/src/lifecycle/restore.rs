@@ -4,6 +4,7 @@
 //! `swarm.replaced` until the restored manager leads, and comes back if it does not. After a crash in between, the next
 //! start of the daemon completes one or the other.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use skep_control::recovery::{Prepared, Restorer, Source, prepare};
 use skep_model::NodeId;
 use skep_model::error::RpcCode;
 use skep_model::node::Role;
+use skep_model::volume::Marker;
 use skep_store::View;
 
 use super::{Inner, Membership, new_raft_id};
@@ -64,7 +66,9 @@ impl Inner {
             ));
         }
         let node_id = own.filter(|_| !request.is_dry_run).unwrap_or_else(|| NodeId::from_bits(rand::random()));
+        let markers = if source.is_some() { self.markers_of_volumes().await? } else { BTreeMap::new() };
         let restorer = Restorer {
+            markers,
             node: node_id.clone(),
             hostname: self.config.hostname.get(),
             address: advertise.ip(),
@@ -117,6 +121,13 @@ impl Inner {
         Err(error)
     }
 
+    async fn markers_of_volumes(&self) -> Result<BTreeMap<String, Marker>> {
+        let store = self.engine().volumes().clone();
+        let found = skep_os::blocking(move || store.survey(&BTreeSet::new())).await;
+        let found = found.map_err(|error| NodeError::Internal(skep_model::error::sentence(&error)))?;
+        Ok(found.volumes.into_iter().filter_map(|(name, volume)| Some((name, volume.marker?))).collect())
+    }
+
     fn may_be_replaced(&self, membership: &Membership, force: bool) -> Result<()> {
         match membership {
             Membership::Outside => Ok(()),
@@ -124,7 +135,8 @@ impl Inner {
             Membership::Inside(_) | Membership::Locked(_) | Membership::Broken(_) if !force => {
                 Err(NodeError::Refused {
                     code: RpcCode::FailedPrecondition,
-                    text: "this node is already part of a swarm; to put the backup in its place, use --force".into(),
+                    text: "this node is already part of a swarm; to put the backup in its place, add --give-up swarm"
+                        .into(),
                     kind: skep_model::ErrorKind::Conflict,
                 })
             }

@@ -108,7 +108,7 @@ async fn what_is_no_whole_backup_is_refused_and_changes_nothing() {
     let restored = onto(&fresh, false, none.clone());
     fresh.node.swarm_restore(restored.clone(), clear.clone()).await.unwrap();
     let again = fresh.node.swarm_restore(restored, clear.clone()).await.unwrap_err();
-    assert!(again.to_string().contains("use --force") && again.kind() == ErrorKind::Conflict, "{again}");
+    assert!(again.to_string().contains("add --give-up swarm") && again.kind() == ErrorKind::Conflict, "{again}");
     let second = Host::new("second").await;
     second.join_as_manager(&fresh).await;
     let error = fresh.node.swarm_restore(onto(&fresh, true, none), clear).await.unwrap_err();

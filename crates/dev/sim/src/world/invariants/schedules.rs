@@ -28,8 +28,9 @@ pub(crate) struct Schedules {
 
 impl Schedules {
     /// A volume that has had its run may come again with others of its stack, so a run needs one volume that is due.
+    /// The extra run after a restore belongs to no due time.
     fn follow(&mut self, view: &View) -> Holds {
-        for run in view.all::<BackupRun>().filter(|run| !run.spec.is_requested) {
+        for run in view.all::<BackupRun>().filter(|run| !run.spec.is_requested && !run.spec.is_extra) {
             let Work::Backup(names) = &run.spec.work else { continue };
             if self.runs.insert(run.name.to_owned()) {
                 let period = run.meta.created_at.0 / 1_000_000_000 / PERIOD.as_secs().cast_signed();

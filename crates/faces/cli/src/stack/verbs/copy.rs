@@ -13,6 +13,8 @@ use hyper::StatusCode;
 use hyper::body::Frame;
 use serde_json::Value;
 use skep_compose::path::{file_name, join, parent};
+use skep_model::overview::VolumeRow;
+use skep_model::storage::is_within;
 use tokio_util::io::ReaderStream;
 
 use crate::api::{Api, decode, query};
@@ -53,11 +55,11 @@ pub(super) async fn run(api: &Api, stack: &str, flags: CopyFlags) -> anyhow::Res
     let failed = || format!("cannot copy {} to {}", flags.source, flags.destination);
     match (in_service(&flags.source), in_service(&flags.destination)) {
         (Some((service, path)), None) => {
-            let containers = members::containers(api, stack, service, flags.index).await?;
+            let containers = containers_with(api, stack, service, path, flags.index).await?;
             download(api, &containers[0], path, &flags).await.with_context(failed)
         }
         (None, Some((service, path))) => {
-            let containers = members::containers(api, stack, service, flags.index).await?;
+            let containers = containers_with(api, stack, service, path, flags.index).await?;
             let mut tar = tempfile::tempfile()?;
             let folder = pack(api, &containers[0], path, &flags, &mut tar).await.with_context(failed)?;
             for container in &containers {
@@ -68,6 +70,40 @@ pub(super) async fn run(api: &Api, stack: &str, flags: CopyFlags) -> anyhow::Res
         }
         (None, None) | (Some(_), Some(_)) => bail!("write one of the two paths as SERVICE:PATH"),
     }
+}
+
+/// Returns the paths of the running containers. A stopped service is reached through its last ones, and only in its
+/// volumes: their other files are not those of its next tasks.
+async fn containers_with(
+    api: &Api,
+    stack: &str,
+    service: &str,
+    path: &str,
+    index: Option<u64>,
+) -> anyhow::Result<Vec<String>> {
+    let not_running = match members::containers(api, stack, service, index).await {
+        Ok(running) => return Ok(running),
+        Err(error) => error,
+    };
+    let last = members::last_tasks(api, stack, service, index).await?;
+    let containers =
+        Vec::from_iter(last.iter().filter_map(|task| Some((members::container_path(task)?, &task.node_id))));
+    let homes: Vec<VolumeRow> = api.get("/skep/volumes").await?;
+    let path = join("/", path);
+    let mut reachable = Vec::new();
+    for (container, node) in containers {
+        let Ok(found) = api.get::<Value>(&format!("{container}/json")).await else { continue };
+        let mounts = found["Mounts"].as_array().into_iter().flatten();
+        let around = mounts.filter(|mount| is_within(&path, mount["Destination"].as_str().unwrap_or("\0")));
+        let innermost = around.max_by_key(|mount| mount["Destination"].as_str().map(str::len));
+        // The volume may have moved since.
+        let has_data = |mount: &Value| {
+            mount["Type"] == "bind"
+                || homes.iter().any(|volume| mount["Name"] == volume.name && volume.home_id == *node)
+        };
+        reachable.extend(innermost.is_some_and(has_data).then_some(container));
+    }
+    if reachable.is_empty() { Err(not_running) } else { Ok(reachable) }
 }
 
 fn archive_path(container: &str, path: &str) -> String {

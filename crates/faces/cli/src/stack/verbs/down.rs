@@ -21,7 +21,7 @@ pub struct DownFlags {
     #[arg(short, long, value_name = "SECONDS", value_parser = lifecycle::timeout)]
     timeout: Option<u64>,
     /// Do not ask for confirmation
-    #[arg(short = 'y', long, alias = "yes")]
+    #[arg(short = 'y', long = "yes", alias = "force")]
     force: bool,
     /// Also remove the services that the file no longer has, which is the default
     #[arg(long, hide = true)]
@@ -82,7 +82,13 @@ async fn own_volumes(api: &Api, detail: &StackDetail) -> anyhow::Result<Vec<Stri
         tokio::try_join!(api.get("/skep/session"), api.get("/skep/volumes"))?;
     ensure!(session["Role"].as_str().is_none_or(|role| role == "admin"), "--volumes needs the role admin");
     let stack = &detail.stack.name;
-    let is_folder = |name: &str| ["_files.", "_host-"].iter().any(|kind| name.starts_with(&format!("{stack}{kind}")));
+    // The volume of the project's own folder has only a hash after `_files`.
+    let is_of_project =
+        |rest: &str| rest.strip_prefix("_files-").is_some_and(|hash| u32::from_str_radix(hash, 16).is_ok());
+    let is_folder = |name: &str| {
+        let rest = name.strip_prefix(stack.as_str()).unwrap_or_default();
+        rest.starts_with("_files.") || rest.starts_with("_host-") || is_of_project(rest)
+    };
     let is_mounted = |name: &str| detail.volumes.iter().any(|volume| volume.name == name && !volume.home.is_empty());
     let own = rows.into_iter().filter(|row| row.stack == *stack).map(|row| row.name);
     Ok(own.filter(|name| is_mounted(name) && !is_folder(name)).collect())

@@ -83,10 +83,12 @@ pub struct RecoveryChoice {
 }
 
 impl RecoveryChoice {
-    pub fn of(view: &View, listings: &[Listing], lineage: &Lineage, now: Timestamp) -> Self {
+    /// The volumes in `at_hand` need none, because the host has their data.
+    pub fn of(view: &View, listings: &[Listing], lineage: &Lineage, at_hand: &[&str], now: Timestamp) -> Self {
         let catalog = Catalog::new(listings, lineage.clone(), now);
         let mut open =
             BTreeSet::from_iter(view.all::<Volume>().filter(|it| it.status.home.node().is_some()).map(|it| it.name));
+        open.retain(|name| !at_hand.contains(name));
         // The newest first, so that the old snapshot of a former companion holds no volume back.
         let returned = rolled_back(view);
         let mut choices =

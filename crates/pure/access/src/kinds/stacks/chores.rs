@@ -22,7 +22,6 @@ use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageQuery};
 use crate::intent::{Chore, ChoreWish};
-use crate::kinds::second_writer::check_order;
 use crate::request::Request;
 
 const MAX_GRACE: Duration = Duration::from_hours(24);
@@ -64,7 +63,7 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
             ("stack.stop", stop(&present, &content, &services))
         }
         Chore::Start => ("stack.start", start(request.view, &content, &services)),
-        Chore::Restart => ("stack.restart", restart(&present, &content, &services)?),
+        Chore::Restart => ("stack.restart", restart(&present, &content, &services)),
         Chore::Pull => {
             services = with_newer_images(request, &content, services)?;
             ("stack.pull", remember_pull(&present, &services)?)
@@ -203,16 +202,15 @@ pub(super) fn start(view: &View, content: &Content, services: &[&Service]) -> Ve
 }
 
 /// The tasks are replaced as in an update, so a service with several keeps serving.
-fn restart(present: &Present<'_>, content: &Content, services: &[&Service]) -> Result<Vec<Change>> {
+fn restart(present: &Present<'_>, content: &Content, services: &[&Service]) -> Vec<Change> {
     let view = present.view;
     let running = services.iter().filter(|it| view.service_stop(&it.id).is_none() && !view.is_scheduled(&it.spec));
     let updates = running.map(|service| {
         let mut spec = Box::new(service.spec.clone());
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
-        check_order(Some(&service.spec), &spec)?;
-        Ok(Change::SetServiceSpec { service_id: service.id.clone(), spec })
+        Change::SetServiceSpec { service_id: service.id.clone(), spec }
     });
-    updates.chain(start(view, content, services).into_iter().map(Ok)).collect()
+    updates.chain(start(view, content, services)).collect()
 }
 
 /// Starts the stopped services that a user's batch updates. The docker CLI would wait for their tasks for ever.

@@ -90,12 +90,8 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     check_external_volumes(request.view, wish)?;
     pins.require_all()?;
     let data_step = match request.view.as_preview(&wish.name) {
-        // Its data is disposable, and a branch cannot consent to anything.
         Some(preview) => previews::backup::first_data(request.view, preview, wish, &content, &mut effects),
-        None => {
-            data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
-            revisions::backup_unless(request.view, deployment.consent.no_backup)
-        }
+        None => revisions::backup_unless(request.view, deployment.consent.no_backup),
     };
     selection::recreate(deployment, &mut content)?;
     let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));

@@ -31,5 +31,5 @@ mod steps;
 mod undeployed_run;
 mod uploads;
 pub(crate) mod variables;
-mod with_data;
+pub(crate) mod with_data;
 mod writers;

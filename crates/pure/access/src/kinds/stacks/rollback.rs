@@ -18,6 +18,7 @@ use super::{clashes, data, specs, steps, with_data};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::StackRollback;
+use crate::kinds::data_rules::keep_policy_labels;
 use crate::request::Request;
 
 /// Returns the revision that a rollback without a number returns to: the last good one or, if the stack is exactly
@@ -76,12 +77,12 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
             }
         }
         take_newer_credentials(spec, present.live_spec(name));
+        present.live_spec(name).into_iter().for_each(|live| keep_policy_labels(spec, live));
         let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
         admitted.map_err(|denied| denied.about(&format!("revision {} of the service", target.number), name))?;
     }
     clashes::check(request, &present, &content)?;
     content.services.values().try_for_each(|entry| crate::kinds::domains::check(request.view, &entry.spec))?;
-    data::check_mounts(request, &present, &wish.consent, &content, &mut effects)?;
     reruns::decide(&present, &mut content, Jobs::Keep);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;

@@ -9,6 +9,7 @@ use skep_store::View;
 
 use crate::denied::{Denied, Result};
 use crate::kinds::backups::list;
+use crate::kinds::earlier_states::{Choice, name_newer};
 use crate::kinds::restores::{check_restorable, consequences, in_place};
 use crate::request::Request;
 use crate::volume_use::written_mounts;
@@ -40,6 +41,11 @@ pub(super) fn restorations(
     }
     let mut sentences = vec![format!("The data returns to the backup before revision {before}.")];
     sentences.extend(consequences(view, &volumes, None, request.facts.now));
+    for (name, snapshot) in &release.snapshots {
+        let choice = Choice { volume: name, id: snapshot.short_id(), moment: snapshot.moment, is_named: true };
+        sentences.extend(name_newer(view, &choice, None, request.facts.now).map_err(refuse)?);
+    }
+    sentences.extend(before_first_try(view, target, before));
     sentences.push("`skep volume undo VOLUME` brings those writes back.".to_owned());
     let written = view.services_of(stack).flat_map(|service| written_mounts(view, service)).map(|mount| mount.name);
     let others =
@@ -48,6 +54,22 @@ pub(super) fn restorations(
         (!others.is_empty()).then(|| format!("That backup lacks {}, whose data stays as it is.", list(others))),
     );
     Ok((volumes, sentences))
+}
+
+/// A failed release may have changed the data without a migration, so the backup before the first one is named too.
+fn before_first_try(view: &View, target: &Revision, chosen: u64) -> Option<String> {
+    let backup_of = |number| Some((number, view.get::<ReleaseBackup>(&Revision::key(&target.stack, number))?.spec));
+    let (first, backup) = (target.number + 1..chosen).find_map(backup_of)?;
+    let commands = backup.snapshots.iter().map(|(name, it)| format!("`skep volume undo {name} {}`", it.short_id()));
+    Some(format!(
+        "Revision {first} ran before that backup. If it has damaged data, go further back: {}.",
+        list(commands)
+    ))
+}
+
+/// Returns the number of the revision that owns the backup to which a rollback to `target` returns.
+pub fn revision_with_backup_of(view: &View, target: &Revision) -> Option<u64> {
+    find(view, target).map(|(number, _)| number)
 }
 
 /// Returns the last backup that surely has data in the revision's form, and the revision that it came before.

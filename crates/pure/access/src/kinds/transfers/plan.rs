@@ -17,7 +17,8 @@ use super::presence::{holders, home_of, is_provisional, namesakes, users, volume
 use crate::caller::Caller;
 use crate::denied::{Denied, Result};
 use crate::kinds::backups::list;
-use crate::kinds::volumes::{cannot, check_has_homes, find, hostname, is_at_home, report_of};
+use crate::kinds::volume_facts::{hostname, is_at_home};
+use crate::kinds::volumes::{cannot, check_has_homes, find, report_of};
 use crate::operator::{Operator, Verdict};
 use crate::selection::invalid_name;
 use crate::transfer::{Destination, Reading, Transfer, TransferPlan};
@@ -278,7 +279,7 @@ fn check_fillable(view: &View, to: &Destination) -> Verdict {
     let is_repeated = to.is_provisional && is_provisional(view, name);
     if !holders.is_empty() && !to.replaces && !is_repeated {
         return Err(format!(
-            "it has data on {}. Choose another name, or add --replace, which restarts its tasks and sets that data \
+            "it has data on {}. Choose another name, or add --give-up {name}, which restarts its tasks and sets that data \
              aside for a day",
             list(holders.iter().map(|node| hostname(view, node)))
         ));

@@ -7,7 +7,7 @@ use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::{HostVolumes, LocalVolume, Volume};
 use skep_store::View;
 
-use crate::kinds::volumes::is_at_home;
+use crate::kinds::volume_facts::is_at_home;
 
 pub(super) fn volume_on<'a>(view: &'a View, node: &NodeId, name: &str) -> Option<&'a LocalVolume> {
     view.get::<HostVolumes>(node.as_str())?.spec.volumes.get(name)

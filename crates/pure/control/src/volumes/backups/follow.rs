@@ -41,6 +41,16 @@ pub(super) fn follow_policies(scene: &mut Scene<'_>) {
     }
 }
 
+/// A restore, a recovery, an undo, an import or a rename gives a volume other data than its last backup has. A recovery
+/// would bring the earlier data back, or find none.
+pub(super) fn note_replaced_data(scene: &mut Scene<'_>) {
+    let replaced =
+        scene.records.iter().filter(|volume| volume.is_getting_other_data() && scene.view.has_full_backups());
+    for name in Vec::from_iter(replaced.map(|volume| volume.name.clone())) {
+        scene.histories.edit(&name).note_other_data();
+    }
+}
+
 /// A new target has none of the earlier snapshots.
 fn follow_target(history: &mut BackupHistory, target_since: Timestamp) {
     *history = BackupHistory {

@@ -58,6 +58,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: 
         for run in runs.iter_mut().filter(|run| run.is_under_way()) {
             progress::advance(&mut scene, run);
         }
+        follow::note_replaced_data(&mut scene);
         recovery::advance(&mut scene, &mut runs);
         // Upkeep comes first, so that backups which follow each other without a break leave room for it.
         upkeep::add_due(&mut scene, &mut runs);

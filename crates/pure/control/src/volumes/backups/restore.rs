@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::backup::{Job, JobResult, Part, Restoration, Snapshot, Trial};
+use skep_model::backup::{Job, JobResult, Part, Protection, Restoration, Snapshot, Trial};
 use skep_model::service::Service;
 use skep_model::stack::previews::Preview;
 use skep_model::stack::{DataStep, Revision};
@@ -40,6 +40,10 @@ pub(super) fn begin(
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
             let (id, mut labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
             labels.remove(FOLDER_LABEL);
+            // A copy beside the original, as for a preview, needs no backups until somebody uses it.
+            if name != from {
+                Protection::default().write_into(&mut labels);
+            }
             // A claim binds only to a volume of its own namespace.
             if name != from
                 && let Some((namespace, _)) = split_volume_name(name)

@@ -111,8 +111,10 @@ fn volume_part(
     let volume = scene.records.get(name);
     let stack = volume.and_then(|volume| stack_of(scene.uses, volume));
     let (is_named, is_new_format) = (run.spec.work.volumes().contains(name), scene.view.has_full_backups());
+    let mut labels = volume.map(|volume| volume.spec.labels.clone()).unwrap_or_default();
+    scene.protection(name).into_iter().for_each(|policy| policy.write_into(&mut labels));
     let details = Details {
-        labels: volume.map(|volume| volume.spec.labels.clone()).unwrap_or_default(),
+        labels,
         stack_volumes: stack.as_ref().and_then(|stack| wanted.get(stack)).cloned().unwrap_or_default(),
         revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
         stack,

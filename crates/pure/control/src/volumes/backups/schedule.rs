@@ -1,12 +1,17 @@
 //! Makes the runs that schedules call for. Due times that were missed together get one run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, ReleaseBackup, SWARM_STATE, Work};
+use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
 use skep_model::stack::{DataStep, Revision, Stack};
+use skep_store::View;
 
 use super::run::{Run, Scene};
-use crate::volumes::policies::stack_of;
+use crate::volumes::policies::{self, stack_of};
+
+/// Time that a database without a health check gets to open its restored files.
+const SERVER_START: Duration = Duration::from_secs(30);
 
 /// Volumes that are backed up at one moment if they have the same schedule. The swarm's state sorts first, so that
 /// the runs of volumes need not save it again.
@@ -37,9 +42,13 @@ pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         }
     }
     for names in due.into_values() {
+        // The backup of restored data must not push out the snapshot that the user wants next.
+        let is_extra = names.iter().filter_map(|name| scene.histories.get(name)).any(BackupHistory::lacks_present_data);
         names.iter().for_each(|name| cover(scene, name));
         for names in Vec::from_iter(names).chunks(MAX_VOLUMES_PER_RUN) {
-            runs.push(Run::new(scene, Work::Backup(names.iter().cloned().collect())));
+            let mut run = Run::new(scene, Work::Backup(names.iter().cloned().collect()));
+            run.spec.is_extra = is_extra;
+            runs.push(run);
         }
     }
     add_after_deploys(scene, runs);
@@ -62,8 +71,13 @@ fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         let revision = view.revision(stack.name, stack.spec.wanted);
         let release = view.get::<ReleaseBackup>(&Revision::key(stack.name, stack.spec.wanted));
         let mut names = BTreeSet::from_iter(release.iter().flat_map(|it| it.spec.snapshots.keys().cloned()));
-        if let Some(DataStep::Restore(volumes)) = revision.map(|revision| &revision.data_step) {
-            names.extend(volumes.keys().cloned());
+        match revision.map(|revision| (revision, &revision.data_step)) {
+            Some((_, DataStep::Restore(volumes))) => names.extend(volumes.keys().cloned()),
+            // `--no-backup` spares the wait. The old data would still not fit the new release.
+            Some((revision, DataStep::Skip)) if has_changed_data(view, revision) => {
+                names.extend(super::protected_volumes(view, stack.name));
+            }
+            Some(_) | None => {}
         }
         names.retain(|name| scene.records.get(name).is_some_and(|volume| volume.home().is_some()));
         names.insert(SWARM_STATE.to_owned());
@@ -75,6 +89,23 @@ fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
             runs.push(run);
         }
     }
+}
+
+fn has_changed_data(view: &View, revision: &Revision) -> bool {
+    let earlier = view.good_revisions(&revision.stack).into_iter().rfind(|good| good.number < revision.number);
+    revision.content.data_changer(|name| Some(&earlier?.content.services.get(name)?.spec)).is_some()
+}
+
+/// Whether data that has replaced the earlier one can be saved. A dump needs a server that has started.
+fn is_settled(scene: &mut Scene<'_>, name: &str) -> bool {
+    let view = scene.view;
+    if scene.records.get(name).is_none_or(|volume| volume.is_getting_other_data() || !volume.is_at_hand(view)) {
+        return false;
+    }
+    let Method::Hook { service, .. } = policies::method(scene.uses, name) else { return true };
+    let ready_since = view.tasks_of_service(&service).filter(|task| task.is_live() && task.is_ready());
+    let ready_since = ready_since.map(|task| task.meta.updated_at).min();
+    ready_since.is_some_and(|since| scene.plan.has_come(scene.plan.at_the_latest(since).plus(SERVER_START)))
 }
 
 fn circle(scene: &Scene<'_>, name: &str) -> Circle {
@@ -89,6 +120,9 @@ fn circle(scene: &Scene<'_>, name: &str) -> Circle {
 
 /// A failed backup is tried again only when the volume's data is within reach, because its whole stack pauses for it.
 fn is_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
+    if history.lacks_present_data() {
+        return is_settled(scene, name);
+    }
     let is_at_hand = name == SWARM_STATE || scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view));
     let retry_at = history.failure.as_ref().and_then(|failure| failure.retry_at).filter(|_| is_at_hand);
     // The time of a snapshot from the future would hide that later backups are missing.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use skep_model::backup::{
-    BackupHistory, BackupRun, BackupTarget, Consistency, Job, JobResult, JobState, RecoveryKey, Retention, RunStatus,
-    SWARM_STATE, Snapshot, Stage, Target, Work,
+    BackupHistory, BackupRun, BackupTarget, Consistency, Job, JobResult, JobState, Protection, RecoveryKey, Retention,
+    RunStatus, SWARM_STATE, Snapshot, Stage, Target, Work,
 };
 use skep_model::node::ManagerInfo;
 use skep_model::resource::{ONLY, Resource};
@@ -282,6 +282,19 @@ fn the_longest_retention_of_a_volumes_services_counts() {
     world.back_up("run", "data");
     let Job::Upkeep { retention, .. } = world.save_all(&["data"]) else { panic!("no upkeep") };
     assert_eq!(retention.to_string(), "last=9,daily=3,monthly=120");
+}
+
+#[test]
+fn a_snapshot_has_its_volumes_policy() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |spec| {
+        label(spec, "skep.backup", "@daily");
+        label(spec, "skep.backup.keep", "daily=365");
+    });
+    world.back_up("run", "data");
+    world.save("data");
+    let policy = Protection::from_labels(&world.history("data").last_good.unwrap().details.labels);
+    assert_eq!((policy.schedule, policy.retention), ("@daily".parse().ok(), "daily=365".parse().ok()));
 }
 
 #[test]

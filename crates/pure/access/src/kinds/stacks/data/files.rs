@@ -14,7 +14,7 @@ use skep_store::Format;
 use super::verdict::{Judge, Verdict};
 use crate::denied::{Denied, Result};
 use crate::intent::{Consent, Deployment};
-use crate::kinds::changed_mounts::{is_same_part, subpath};
+use crate::kinds::data_rules::{is_same_part, subpath};
 use crate::kinds::stacks::present::Present;
 use crate::kinds::transfers::is_provisional;
 use crate::kinds::volume_facts::{describe, epoch, exists, home, is_forgotten, list, survey};
@@ -58,8 +58,10 @@ pub(in crate::kinds::stacks) fn check_files(
     if !refusals.is_empty() {
         return Err(Denied::BadRequest(refusals.join("\n\n")));
     }
-    if plan.copies.is_empty() && !deployment.consent.replace_files.is_empty() {
-        let other_way = "Only `skep volume import --replace` replaces data";
+    let Consent { replace_files, leave_data, .. } = &deployment.consent;
+    // `--give-up` sends a path as both.
+    if plan.copies.is_empty() && replace_files.iter().any(|path| !leave_data.contains(path)) {
+        let other_way = "Only `skep volume import` replaces data";
         plan.changes.push(format!("--replace-files has no effect: no shipped file there needs it. {other_way}."));
     }
     Ok(plan)
@@ -252,7 +254,7 @@ fn check_added_data(
             return Ok(Some(format!(
                 "nothing was deployed, because {data} would start empty: it is a part of {place}, which was filled \
                  earlier.\nTo bring it, stop that volume's writers and run: skep volume export {volume} FOLDER; cp -aT \
-                 {data} FOLDER/{part}; skep volume import {volume} FOLDER --replace\nTo start empty, add: --leave-data \
+                 {data} FOLDER/{part}; skep volume import {volume} FOLDER --give-up {volume}\nTo start empty, add: --give-up \
                  {data}"
             )));
         }
@@ -299,8 +301,8 @@ fn compare(
     }
     let volume = describe(request.view, &tree.volume);
     if rules.replaced.len() > MAX_REPLACED {
-        let advice = format!("replace all its files with `skep volume import --replace {} FOLDER`", tree.volume);
-        refusals.push(format!("--replace-files may replace {MAX_REPLACED} files in {volume}: {advice}"));
+        let advice = format!("replace all its files with `skep volume import {0} FOLDER --give-up {0}`", tree.volume);
+        refusals.push(format!("a deploy may replace {MAX_REPLACED} files in {volume}: {advice}"));
     }
     if !conflicts.is_empty() || !unclear.is_empty() {
         refusals.push(refusal(tree, &volume, &conflicts, &unclear));
@@ -335,7 +337,7 @@ fn refusal(tree: &Tree, volume: &str, conflicts: &[&str], unclear: &[&str]) -> S
     if !unclear.is_empty() {
         text += &format!("\n  x-skep: {{files: [{common}]}}   if you own them: each deploy brings your changes");
     }
-    text + &format!("\nTo put yours in their place this once: skep deploy --replace-files {common}")
+    text + &format!("\nTo put yours in their place this once: skep deploy --give-up {common}")
 }
 
 /// Gives a seed of `part` the rules that concern that part. Those of an earlier comparison end.

@@ -29,7 +29,7 @@ pub(super) fn refusal(view: &View, stack: &str, wish: &TreeWish, consent: &Conse
         Some(format!(
             "nothing was deployed, because {shown} would lack the data that Compose has left in {path} on {host}.\n\
              To keep it, write that absolute path in the file, or run `skep deploy` once in {directory} there.\n\
-             To go on without it, add: --leave-data {shown}"
+             To go on without it, add: --give-up {shown}"
         ))
     })
 }

@@ -1,114 +1,137 @@
-//! Finds the paths in a service's containers that a new spec would part from their data.
-
-mod backing;
-mod permit;
+//! Which data loses its reader? Finds the paths in a service's containers that a write would part from their data.
 
 use std::collections::BTreeSet;
 
 use skep_model::path::clean;
 use skep_model::seed::SurveyQuery;
 use skep_model::service::ServiceSpec;
-use skep_model::shipped::{is_in, is_in_any};
+use skep_model::shipped::{is_in, is_in_any, join};
+use skep_model::storage::holds_data;
 use skep_model::task::{ContainerSpec, Mount};
-use skep_model::volume::claims::ORDINAL;
+use skep_model::volume::database;
 use skep_model::volume::history::DataHistory;
-use skep_model::volume::mounts::{FOLDER_LABEL, is_within};
-use skep_model::volume::{Volume, database};
-use skep_store::View;
+use skep_model::volume::writers::Program;
 
-use self::backing::{Backing, backing, paths_in_memory, targets, with_plain_mounts};
-pub(super) use self::backing::{is_same_part, subpath, volume_name};
-pub(super) use self::permit::Permit;
-use self::permit::left_by_label;
-use super::volume_facts::{describe, exists, home, survey};
-use crate::denied::{Denied, Result};
+use super::backing::{
+    Backing, backing, is_guarded_folder, is_same_part, paths_in_memory, targets, volume_name, with_plain_mounts,
+};
+use super::comparison::Comparison;
+use super::findings::Findings;
+use crate::denied::Result;
+use crate::kinds::volume_facts::{describe, exists, home, survey};
 use crate::request::Request;
 
-pub(super) struct Check<'a> {
+struct Check<'a, 'b> {
     request: &'a Request<'a>,
-    permit: Permit<'a>,
-    /// The volumes of earlier revisions, whose data is older.
-    pub(super) earlier: BTreeSet<String>,
-    /// True if only a volume in `earlier` needs consent.
+    swarm: &'a Comparison<'a>,
+    /// The service after the write.
+    spec: &'a ServiceSpec,
+    findings: &'a mut Findings<'b>,
+    /// True if only a return to an earlier volume, whose data is older, needs consent.
     starts_anew: bool,
-    pub(super) changes: Vec<String>,
-    refusals: Vec<String>,
-    /// The volumes and folders that a sentence names already.
-    pub(super) named: BTreeSet<String>,
 }
 
-/// Returns what an update through Docker's or Kubernetes' API takes out of use, or refuses it.
-pub(super) fn check_update(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::of(new));
-    check.service(old, new)?;
-    check.verdict()?;
-    Ok(check.changes)
-}
-
-/// Returns what a new service leaves of the data of a removed one with its name. Removing a service is Docker's way to
-/// start anew, so only the return to outdated data is refused.
-pub(super) fn check_creation(request: &Request<'_>, new: &ServiceSpec) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::of(new));
-    check.starts_anew = true;
-    check.successor_of_removed(new)?;
-    check.verdict()?;
-    Ok(check.changes)
-}
-
-/// Returns what the rollback of one service takes out of use, or refuses it.
-pub(super) fn check_rollback(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::Rollback(left_by_label(new)));
-    check.earlier.extend(new.task.mounts().filter_map(volume_name));
-    check.service(old, new)?;
-    check.verdict()?;
-    Ok(check.changes)
-}
-
-/// Whether a folder of the host has a home, or the service's only task has run with it.
-pub(super) fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
-    if view.get::<DataHistory>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
-        return true;
+pub(super) fn check(
+    request: &Request<'_>,
+    swarm: &Comparison<'_>,
+    spec: &ServiceSpec,
+    findings: &mut Findings<'_>,
+) -> Result<()> {
+    let history = swarm.view.get::<DataHistory>(&spec.name).map(|stored| stored.spec);
+    let mut check = Check { request, swarm, spec, findings, starts_anew: false };
+    if let Some(old) = swarm.earlier(spec) {
+        return check.service(old);
     }
-    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
-    homed.filter_map(|volume| volume.spec.labels.get(FOLDER_LABEL)).any(|folder| is_within(path, folder))
+    for removed in swarm.removed().filter(|removed| may_be_renamed(removed, spec)) {
+        let mut old = removed.clone();
+        old.task.container.mounts.retain(|mount| !check.has_other_writer(mount));
+        check.service(&old)?;
+    }
+    // Removing a service and creating it again is Docker's way to start anew. `skep down` is not.
+    check.starts_anew = swarm.revision_of(spec).is_none();
+    history.map_or(Ok(()), |history| check.service(&with_recorded_mounts(spec, history)))
 }
 
-impl<'a> Check<'a> {
-    pub(super) fn new(request: &'a Request<'a>, permit: Permit<'a>) -> Self {
-        Self {
-            request,
-            permit,
-            earlier: [].into(),
-            starts_anew: false,
-            changes: Vec::new(),
-            refusals: Vec::new(),
-            named: [].into(),
-        }
-    }
+/// Whether a new service may be one that the same write removes, under another name. The volumes that are named after
+/// it would be new.
+fn may_be_renamed(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let [old, new] = [old, new].map(|spec| &spec.task.container);
+    let [before, after] = [old, new].map(|container| {
+        let written = container.mounts.iter().filter(|mount| !mount.read_only && holds_data(mount));
+        BTreeSet::from_iter(written.map(|mount| &mount.target))
+    });
+    let [old_image, new_image] = [old, new].map(|container| Program::new(&container.image, &[], &[]).image);
+    let keeps_data = !after.is_empty() || (database::is_server(old) && database::is_server(new));
+    !before.is_disjoint(&after) || (old_image == new_image && keeps_data)
+}
 
-    pub(super) fn service(&mut self, old: &ServiceSpec, new: &ServiceSpec) -> Result<()> {
-        if let Some(history) = self.request.view.get::<DataHistory>(&new.name) {
-            self.earlier.extend(history.spec.former_volumes.iter().map(|name| name.replace(ORDINAL, "1")));
-        }
+/// Returns the service with the mounts that a removed one of its name had.
+fn with_recorded_mounts(spec: &ServiceSpec, history: &DataHistory) -> ServiceSpec {
+    let mut old = spec.clone();
+    let mounts = &mut old.task.container.mounts;
+    mounts.retain(|mount| history.mounts.iter().all(|earlier| earlier.target != mount.target));
+    mounts.extend(history.mounts.iter().cloned());
+    old
+}
+
+impl Check<'_, '_> {
+    fn service(&mut self, old: &ServiceSpec) -> Result<()> {
+        let (view, new) = (self.request.view, self.spec);
         self.unkept_database(old, new);
-        let old_task = with_plain_mounts(self.request.view, &old.task);
-        for (name, container) in with_plain_mounts(self.request.view, &new.task).containers_mut() {
+        let old_task = with_plain_mounts(view, &old.task);
+        for (name, container) in with_plain_mounts(view, &new.task).containers_mut() {
             if let Some(old) = old_task.container_named(name) {
                 self.container(&new.name, old, container)?;
+                self.moved_database(old, container)?;
             }
         }
         Ok(())
     }
 
-    /// Compares a new service with the mounts that a removed one with its name had.
-    pub(super) fn successor_of_removed(&mut self, new: &ServiceSpec) -> Result<()> {
-        let Some(history) = self.request.view.get::<DataHistory>(&new.name) else { return Ok(()) };
-        let mut old = new.clone();
-        let container = &mut old.task.container;
-        let is_recorded = |mount: &Mount| history.spec.mounts.iter().any(|earlier| earlier.target == mount.target);
-        container.mounts.retain(|mount| !is_recorded(mount));
-        container.mounts.extend(history.spec.mounts.iter().cloned());
-        self.service(&old, new)
+    /// Whether another service writes to the mount's data after the write.
+    fn has_other_writer(&self, mount: &Mount) -> bool {
+        let others = self.swarm.after().filter(|other| other.name != self.spec.name);
+        let mut mounts = others.filter(|other| !other.mode.is_job()).flat_map(|other| other.task.mounts());
+        holds_data(mount) && mounts.any(|theirs| !theirs.read_only && theirs.source == mount.source)
+    }
+
+    /// Refuses a setting such as `PGDATA` that sends a database server to a folder without its files.
+    fn moved_database(&mut self, old: &ContainerSpec, new: &ContainerSpec) -> Result<()> {
+        let folders = database::data_folder(old).zip(database::data_folder(new));
+        let Some((old_folder, new_folder)) = folders.filter(|(old, new)| old != new) else { return Ok(()) };
+        let (before, after) = (backing(old, &old_folder).0, backing(new, &new_folder).0);
+        let view = self.request.view;
+        let had_data = match &before {
+            Backing::Volume { name, .. } => home(view, name).is_some(),
+            Backing::HostFolder(folder) => is_guarded_folder(view, &self.spec.name, folder),
+            _ => false,
+        };
+        let is_named = self.findings.named.contains(before.name());
+        if !had_data || is_named || before == after || self.has_database(new, &after)? {
+            return Ok(());
+        }
+        let (service, place) = (&self.spec.name, before.described(view));
+        let Some(consent) = self.findings.missing_consent(self.spec, before.name()) else {
+            self.findings.effects.push(format!("{service} gets a new database. Its data stays in {place}."));
+            return Ok(());
+        };
+        self.findings.refusals.push(format!(
+            "{}, because {service} would start an empty database in {new_folder}. Its data is in {old_folder}, in \
+             {place}.\nTo keep the data, leave the setting as it was, or stop the server and move its files.\nTo go \
+             on without it, and keep it where it is, {consent}",
+            self.findings.outcome(self.spec)
+        ));
+        Ok(())
+    }
+
+    /// Whether the home has shown the server's files in that place.
+    fn has_database(&self, container: &ContainerSpec, place: &Backing) -> Result<bool> {
+        let (Backing::Volume { name, part }, Some(file)) = (place, database::first_file(container)) else {
+            return Ok(false);
+        };
+        let path = join(part, file);
+        let found = survey(self.request, name, SurveyQuery { paths: [path.clone()].into() }, false)?;
+        Ok(found.is_some_and(|survey| survey.found.contains_key(&path)))
     }
 
     /// Refuses to replace the task of a database server that has its data in an anonymous volume. A pod without a
@@ -127,20 +150,15 @@ impl<'a> Check<'a> {
         if is_in_memory || volume.as_ref().is_some_and(|volume| exists(view, volume)) {
             return;
         }
-        self.named.insert(folder.to_owned());
-        let Some(consent) = self.permit.missing(folder) else { return };
+        let Some(consent) = self.findings.missing_consent(new, folder) else { return };
         let (container, name) = (task.slot_name(), volume.as_deref().unwrap_or("VOLUME"));
         let mount = if volume.is_some() { String::new() } else { format!(", and mount VOLUME at {folder}") };
-        self.refusals.push(format!(
+        self.findings.refusals.push(format!(
             "{}, because {container} has no named volume at {folder}, and its database would end with it.\nTo take the \
              data along, stop its clients, run `docker cp -a {container}:{folder}/. - | skep volume import {name} -`\
              {mount}\nTo give it up, {consent}",
-            self.permit.outcome()
+            self.findings.outcome(self.spec)
         ));
-    }
-
-    pub(super) fn verdict(&self) -> Result<()> {
-        if self.refusals.is_empty() { Ok(()) } else { Err(Denied::BadRequest(self.refusals.join("\n\n"))) }
     }
 
     fn container(&mut self, service: &str, old: &ContainerSpec, new: &ContainerSpec) -> Result<()> {
@@ -155,7 +173,7 @@ impl<'a> Check<'a> {
             if let (Backing::Anonymous, Backing::Volume { name, .. }) = (&before, &after)
                 && !exists(self.request.view, name)
             {
-                self.changes.push(format!(
+                self.findings.effects.push(format!(
                     "{path} of {service} gets the new, empty volume {name}. Its present files are in an anonymous \
                      volume that ends with its task: `docker cp` saves them."
                 ));
@@ -185,11 +203,10 @@ impl<'a> Check<'a> {
             };
             // An image that moves its `VOLUME` would start on the new one.
             let successor = empty_volume.filter(|_| !volumes.contains(name)).map(String::as_str);
-            // Only a deploy knows the image's `VOLUME`, which would be empty in the mount's place.
-            let may_be_image_volume = !matches!(self.permit, Permit::Flag(_))
-                && matches!(before, Backing::Volume { .. })
-                && !volumes.contains(name);
-            let is_needed = may_be_image_volume || database::mounts(old).any(|of_database| of_database == mount);
+            // The program would write into its container, or into the image's `VOLUME`, and find that empty.
+            let is_last_writer =
+                volume_name(mount).is_some() && !volumes.contains(name) && !self.has_other_writer(mount);
+            let is_needed = is_last_writer || database::mounts(old).any(|of_database| of_database == mount);
             let unmounted = match successor {
                 Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
                 None => ("no volume".to_owned(), is_needed),
@@ -227,7 +244,7 @@ impl<'a> Check<'a> {
         let (gets, needs_consent) = match after {
             Backing::Volume { name: new, .. } if new == name => ("another folder of its volume".to_owned(), true),
             Backing::Volume { name: new, .. } if !exists(view, new) => (format!("the new, empty volume {new}"), true),
-            Backing::Volume { name: new, .. } if self.earlier.contains(new) => {
+            Backing::Volume { name: new, .. } if self.swarm.has_had(self.spec, new) => {
                 (format!("other data, in the volume {new}"), true)
             }
             // Somebody has filled it for this purpose.
@@ -239,17 +256,16 @@ impl<'a> Check<'a> {
             Backing::Nothing => unmounted,
         };
         let is_outdated =
-            matches!(after, Backing::Volume { name, .. } if self.earlier.contains(name) && exists(view, name));
+            matches!(after, Backing::Volume { name, .. } if exists(view, name) && self.swarm.has_had(self.spec, name));
         let needs_consent = if self.starts_anew { is_outdated } else { needs_consent };
-        self.named.insert(name.to_owned());
         if let Backing::Volume { name: new, .. } = after {
-            self.named.insert(new.clone());
+            self.findings.named.insert(new.clone());
         }
-        let (true, Some(consent)) = (needs_consent, self.permit.missing(name)) else {
-            self.changes.push(format!("{subject} gets {gets}. Its data stays in {place}."));
+        let (true, Some(consent)) = (needs_consent, self.findings.missing_consent(self.spec, name)) else {
+            self.findings.effects.push(format!("{subject} gets {gets}. Its data stays in {place}."));
             return;
         };
-        let outcome = if self.starts_anew { "nothing was created" } else { self.permit.outcome() };
+        let outcome = if self.starts_anew { "nothing was created" } else { self.findings.outcome(self.spec) };
         let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
         if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)
             && is_same_part(part, new_part)
@@ -260,6 +276,6 @@ impl<'a> Check<'a> {
         if let Backing::HostFolder(folder) = before {
             text += &format!("\nTo keep the data, mount {folder} by that absolute path.");
         }
-        self.refusals.push(text + &format!("\nTo go on without it, and keep it where it is, {consent}"));
+        self.findings.refusals.push(text + &format!("\nTo go on without it, and keep it where it is, {consent}"));
     }
 }

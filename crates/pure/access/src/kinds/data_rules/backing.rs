@@ -5,9 +5,13 @@ use skep_model::pod_setup::Medium;
 use skep_model::seed::SINGLE_FILE;
 use skep_model::shipped::join;
 use skep_model::task::{ContainerSpec, Mount, MountKind, TaskSpec};
+use skep_model::volume::Volume;
 use skep_model::volume::claims::{ORDINAL, VolumeClaim};
-use skep_model::volume::mounts::{host_path, is_within};
+use skep_model::volume::history::DataHistory;
+use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
 use skep_store::View;
+
+use crate::kinds::volume_facts::describe;
 
 /// The storage behind a path in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +30,39 @@ pub(super) enum Backing {
     Nothing,
 }
 
-pub(in crate::kinds) fn volume_name(mount: &Mount) -> Option<String> {
+impl Backing {
+    /// Whether the files outlive the task.
+    pub(super) fn is_lasting(&self) -> bool {
+        matches!(self, Self::Volume { .. } | Self::HostFolder(_))
+    }
+
+    /// The volume's name or the folder's path. Empty for other storage.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Volume { name, .. } | Self::HostFolder(name) => name,
+            Self::ShippedFiles | Self::Anonymous | Self::Memory | Self::Nothing => "",
+        }
+    }
+
+    /// Names lasting storage in a sentence.
+    pub(super) fn described(&self, view: &View) -> String {
+        match self {
+            Self::HostFolder(folder) => format!("the host's folder {folder}"),
+            _ => describe(view, self.name()),
+        }
+    }
+}
+
+/// Whether a folder of the host has a home, or the service's only task has run with it.
+pub(super) fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
+    if view.get::<DataHistory>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
+        return true;
+    }
+    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+    homed.filter_map(|volume| volume.spec.labels.get(FOLDER_LABEL)).any(|folder| is_within(path, folder))
+}
+
+pub(super) fn volume_name(mount: &Mount) -> Option<String> {
     (mount.kind == MountKind::Volume && host_path(mount).is_none()).then(|| mount.source.replace(ORDINAL, "1"))
 }
 

@@ -1,78 +1,19 @@
-//! Checks the mounts of all services of a new revision, and names the volumes that start empty while the swarm has data
-//! that may be meant.
+//! Names the volumes of a revision that start empty while the swarm has data that may be meant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::STACK_LABEL;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::Content;
 use skep_model::stack::plan::DataPlan;
+use skep_model::stack::{Content, Revision};
 use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
-use crate::denied::Result;
-use crate::intent::Consent;
-use crate::kinds::changed_mounts::{Check, Permit, volume_name};
-use crate::kinds::second_writer::{check_order, check_replicas, check_twin};
-use crate::kinds::stacks::present::Present;
+use super::backing::volume_name;
+use super::comparison::Comparison;
+use super::findings::Findings;
 use crate::kinds::volume_facts::{describe, exists, list};
-use crate::request::Request;
-
-/// Adds to the plan what goes out of use and what starts empty, or refuses the revision.
-pub(in crate::kinds::stacks) fn check_mounts(
-    request: &Request<'_>,
-    present: &Present<'_>,
-    consent: &Consent,
-    content: &Content,
-    plan: &mut DataPlan,
-) -> Result<()> {
-    let mut check = Check::new(request, Permit::Flag(&consent.leave_data));
-    check.earlier.extend(request.view.good_revisions(present.name).iter().flat_map(|old| volumes_of(&old.content)));
-    for entry in content.services.values() {
-        let old = predecessor(present, content, &entry.spec);
-        check_order(old, &entry.spec)?;
-        check_replicas(old, &entry.spec)?;
-        if let Some(old) = old {
-            check.service(old, &entry.spec)?;
-        } else {
-            check_twin(request, &entry.spec, |other| present.live.values().any(|own| own.id == other.id))?;
-            check.successor_of_removed(&entry.spec)?;
-        }
-    }
-    check.verdict()?;
-    // The check of the files has the paths of the project.
-    for name in consent.leave_data.iter().filter(|name| !check.named.contains(*name) && !name.starts_with('.')) {
-        check.changes.push(format!("--leave-data {name} has no effect: no path loses that data."));
-    }
-    name_new_volumes(request.view, present, content, plan, &mut check);
-    plan.changes.splice(0..0, check.changes);
-    Ok(())
-}
-
-/// Returns the live service of this name, or else the only one with the same image that the revision removes: the
-/// service was renamed, and with it the volumes that are named after it.
-fn predecessor<'a>(present: &Present<'a>, content: &Content, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
-    present.live_spec(&spec.name).or_else(|| {
-        let live = present.live.values().map(|service| &service.spec);
-        let removed = live.filter(|old| !content.services.contains_key(&old.name));
-        let mut alike = removed.filter(|old| old.task.container.image == spec.task.container.image);
-        let old = alike.next().filter(|_| alike.next().is_none())?;
-        // Several new services may have that image. The renamed one is that which takes over the volumes.
-        let mut added = content.services.values().filter(|entry| present.live_spec(&entry.spec.name).is_none());
-        (takes_over(old, spec) || !added.any(|entry| takes_over(old, &entry.spec))).then_some(old)
-    })
-}
-
-/// Whether `new` has the image of `old`, and writes to all of its volumes at the same paths.
-fn takes_over(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let [before, after] = [old, new].map(|spec| {
-        let writable = spec.task.mounts().filter(|mount| !mount.read_only);
-        BTreeSet::from_iter(writable.filter_map(|mount| Some((&mount.target, volume_name(mount)?))))
-    });
-    old.task.container.image == new.task.container.image && !before.is_empty() && before.is_subset(&after)
-}
 
 fn volumes_of(content: &Content) -> BTreeSet<String> {
     content.services.values().flat_map(|entry| entry.spec.task.mounts()).filter_map(volume_name).collect()
@@ -80,23 +21,23 @@ fn volumes_of(content: &Content) -> BTreeSet<String> {
 
 /// Names the volumes that start empty if there is data that may be meant: a volume of this stack that is no longer
 /// mounted, one that differs only in the stack's name, or one on the client's machine.
-fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan: &DataPlan, check: &mut Check<'_>) {
-    let stack = present.name;
+pub(super) fn name(swarm: &Comparison<'_>, revision: &Revision, plan: &DataPlan, findings: &mut Findings<'_>) {
+    let (view, stack, content) = (swarm.view, revision.stack.as_str(), &revision.content);
     let mounted = volumes_of(content);
     let new = Vec::from_iter(
-        mounted.iter().filter(|name| !name.is_empty() && !exists(view, name) && !check.named.contains(*name)),
+        mounted.iter().filter(|name| !name.is_empty() && !exists(view, name) && !findings.named.contains(*name)),
     );
     if new.is_empty() {
         return;
     }
     for name in new.iter().filter(|name| has_copy_set_aside(view, name)) {
-        check
-            .changes
+        findings
+            .effects
             .push(format!("The earlier data of {name} is set aside: `skep volume undo {name}` brings it back."));
     }
-    let live = present.live.values().flat_map(|service| service.spec.task.mounts());
+    let live = view.services_of(stack).flat_map(|service| service.spec.task.mounts());
     let live = BTreeSet::from_iter(live.filter_map(volume_name));
-    let is_new_stack = present.live.is_empty();
+    let (is_new_stack, earlier) = (view.services_of(stack).next().is_none(), swarm.past_volumes(stack));
     let is_namesake = |old: &str, new: &str| {
         let other = new.strip_prefix(stack).filter(|key| key.starts_with('_')).and_then(|key| old.strip_suffix(key));
         other.is_some_and(|other| may_be_same_project(view, other, stack, content))
@@ -105,11 +46,11 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
     let (mut left, mut namesakes) = (BTreeSet::new(), BTreeSet::new());
     for (name, found) in view.all::<HostVolumes>().flat_map(|report| &report.spec.volumes) {
         let is_marker = view.get::<Volume>(name).is_some_and(|old| old.spec.labels.contains_key(FOLDER_LABEL));
-        let is_named = mounted.contains(name) || check.named.contains(name);
+        let is_named = mounted.contains(name) || findings.named.contains(name);
         if is_marker || is_named || found.is_empty || !exists(view, name) {
             continue;
         }
-        if live.contains(name) || check.earlier.contains(name) || (is_new_stack && found.stack == stack) {
+        if live.contains(name) || earlier.contains(name) || (is_new_stack && found.stack == stack) {
             left.insert(describe(view, name));
         } else if of_twins.contains(name) || (is_new_stack && new.iter().any(|new| is_namesake(name, new))) {
             namesakes.insert(describe(view, name));
@@ -129,22 +70,22 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
     }
     let named_volume = starts.get(&Start::Empty).and_then(|names| names.first()).cloned();
     for (start, names) in starts {
-        check.changes.push(format!("These volumes are new, and start {}: {}.", start.words(), list(names)));
+        findings.effects.push(format!("These volumes are new, and start {}: {}.", start.words(), list(names)));
     }
     if let Some(name) = named_volume.filter(|_| has_run_locally) {
-        check.changes.push(format!(
+        findings.effects.push(format!(
             "Volumes of `docker compose up` on a machine outside the swarm do not come along. To bring one: `docker \
              run --rm -v {name}:/v busybox tar -C /v -c . >data.tar` there, then `skep volume import {name} data.tar \
-             --replace`."
+             --give-up {name}`."
         ));
     }
     if !left.is_empty() {
-        check.changes.push(format!("The earlier data stays in {}; `skep volume copy` copies it.", list(left)));
+        findings.effects.push(format!("The earlier data stays in {}; `skep volume copy` copies it.", list(left)));
     }
     if !namesakes.is_empty() {
         let places = list(namesakes);
-        check
-            .changes
+        findings
+            .effects
             .push(format!("If this stack had another name, its data stays in {places}; `skep volume copy` copies it."));
     }
 }

@@ -1,0 +1,54 @@
+//! `skep volume history`: the states to which a volume can return.
+
+use serde_json::{Value, json};
+use skep_api::backup::SnapshotList;
+use skep_model::overview::{StateRow, VolumeRow};
+use skep_model::text::plain;
+
+use super::backups::Which;
+use super::path;
+use crate::api::{Api, snapshots_path};
+use crate::format::List;
+use crate::time::relative;
+
+pub(super) const SNAPSHOT: &str = "snapshot";
+pub(super) const SECOND_TARGET: &str = "the second target";
+
+/// Returns the states that the swarm knows with all snapshots of both targets, the newest first. A target that cannot
+/// be read gets a warning.
+pub(super) async fn all_states(api: &Api, volume: VolumeRow) -> Vec<StateRow> {
+    let VolumeRow { name, mut earlier_states, backup, second_backup, .. } = volume;
+    for (second, place) in [(false, "the backup target"), (true, SECOND_TARGET)] {
+        let listing = format!("{}&{}", snapshots_path(std::slice::from_ref(&name), None), Which { second });
+        let SnapshotList { snapshots, problems } = match api.call_patiently("GET", &listing, &()).await {
+            Ok(list) => list,
+            // The swarm may have no such target.
+            Err(_) if [&backup, &second_backup][usize::from(second)].is_none() => continue,
+            Err(error) => SnapshotList { snapshots: Vec::new(), problems: vec![format!("{error:#}")] },
+        };
+        problems.iter().for_each(|problem| eprintln!("WARNING: {place} may have more states: {}", plain(problem)));
+        for snapshot in snapshots {
+            let id = format!("{:.8}", snapshot.id);
+            earlier_states.retain(|known| known.id != id);
+            let place =
+                if snapshot.remark.is_empty() { place.to_owned() } else { format!("{place} ({})", snapshot.remark) };
+            earlier_states.push(StateRow { id, kind: SNAPSHOT.to_owned(), moment: snapshot.moment, place });
+        }
+    }
+    earlier_states.sort_by_key(|state| std::cmp::Reverse(state.moment.parse::<jiff::Timestamp>().ok()));
+    earlier_states
+}
+
+pub(super) async fn print(api: &Api, name: &str, list: List) -> anyhow::Result<()> {
+    let row = |StateRow { id, kind, moment, place }| -> Value {
+        let (time, age) = (format!("{:.19} UTC", moment.replace('T', " ")), relative(&moment));
+        json!({ "ID": id, "Kind": kind, "Time": time, "Age": age, "Place": place, "Moment": moment })
+    };
+    let states = all_states(api, api.get(&path(name)).await?).await;
+    let is_empty = states.is_empty();
+    list.print_values(&["ID", "Kind", "Time", "Age", "Place"], states.into_iter().map(row).collect())?;
+    if list.is_for_people() && !is_empty {
+        eprintln!("\n`skep volume undo {name} ID` goes back to one.");
+    }
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! Whose protection gets weaker? A new label is its user's word. A return to labels that the service had earlier is
+//! more often the side effect of a rollback or of an old clone.
+
+use skep_model::backup::policy::{KEEP_LABEL, PROMOTE_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
+use skep_model::backup::{Policy, TargetSlot};
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::{Labels, ServiceId};
+
+use super::comparison::Comparison;
+use super::findings::Findings;
+use crate::request::Request;
+use crate::volume_use::{policy_labels, written_mounts};
+
+pub(super) fn check(request: &Request<'_>, swarm: &Comparison<'_>, spec: &ServiceSpec, findings: &mut Findings<'_>) {
+    let (view, labels) = (swarm.view, policy_labels(spec));
+    if labels.is_empty() || swarm.earlier(spec).is_none_or(|old| policy_labels(old) == labels) {
+        return;
+    }
+    let is_return = swarm.past(spec).into_iter().any(|past| policy_labels(past) == labels);
+    let target = view.backup_target(TargetSlot::First).map(|stored| stored.spec);
+    let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |service| service.id.clone());
+    for mount in written_mounts(view, &Service::new(id, spec.clone())) {
+        let (Some(before), Ok(policy)) = (view.protection(&mount.name), Policy::of_mount(spec, &mount)) else {
+            continue;
+        };
+        let mut after = before.clone();
+        after.follow(&policy);
+        let (Some(loss), volume) = (before.loss_in(&after, target, request.facts.now), &mount.name) else { continue };
+        match findings.missing_consent(spec, volume).filter(|_| is_return) {
+            None => findings.effects.push(format!("By the labels of {}, {volume} {loss}.", spec.name)),
+            Some(consent) => findings.refusals.push(format!(
+                "{}, because {} would return to earlier labels, by which {volume} {loss}.\nTo keep its protection, \
+                 leave those labels out.\nTo give that up, {consent}",
+                findings.outcome(spec),
+                spec.name
+            )),
+        }
+    }
+}
+
+/// Gives an earlier spec the live one's labels for schedules, retention and standbys. They belong to the data, which a
+/// rollback leaves alone. The method of a backup belongs to the program, and goes back with it.
+pub(in crate::kinds) fn keep_policy_labels(spec: &mut ServiceSpec, live: &ServiceSpec) {
+    let keep = |labels: &mut Labels, present: &Labels| {
+        for key in [SCHEDULE_LABEL, KEEP_LABEL, STANDBY_LABEL, PROMOTE_LABEL] {
+            labels.remove(key);
+            labels.extend(present.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
+    };
+    keep(&mut spec.labels, &live.labels);
+    for mount in spec.task.containers_mut().flat_map(|(_, container)| &mut container.mounts) {
+        let present = live.task.mounts().find(|own| own.source == mount.source && own.target == mount.target);
+        if let Some((options, present)) = mount.volume.as_mut().zip(present.and_then(|own| own.volume.as_ref())) {
+            keep(&mut options.labels, &present.labels);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Which variable loses its value? A deploy from a clone without `.env`, or from a shell without its exports, would
+//! otherwise empty passwords and bring defaults back.
+
+use skep_model::mask::secret_in_variable;
+use skep_model::service::ServiceSpec;
+use skep_model::stack::Origin;
+use skep_model::stack::wish::StackWish;
+
+use super::comparison::Comparison;
+use super::findings::Findings;
+
+/// `docker stack deploy` puts the variables in by itself, so the swarm sees only that a password has become empty.
+pub(super) fn check_passwords(swarm: &Comparison<'_>, spec: &ServiceSpec, findings: &mut Findings<'_>) {
+    // `skep env set` names the variable.
+    let is_named = swarm.revision_of(spec).is_some_and(|revision| matches!(revision.origin, Origin::Variables { .. }));
+    let Some(old) = swarm.earlier(spec).filter(|_| !is_named) else { return };
+    let lines = |spec: &ServiceSpec| Vec::from_iter(spec.task.containers().flat_map(|it| it.env.clone()));
+    let after = lines(spec);
+    for line in lines(old).iter().filter(|line| !after.contains(line)) {
+        let Some((name, value)) = line.split_once('=') else { continue };
+        let Some(password) = secret_in_variable(line) else {
+            let is_unnoticed = after.contains(&format!("{name}=")) && swarm.revision_of(spec).is_none();
+            let remark = || format!("The variable {name} of {} has lost its value, and is empty.", spec.name);
+            findings.effects.extend(is_unnoticed.then(remark));
+            continue;
+        };
+        let is_emptied = |(at, _): (usize, &str)| {
+            after.contains(&format!("{name}={}{}", &value[..at], &value[at + password.len()..]))
+        };
+        if value.match_indices(password).any(is_emptied)
+            && let Some(consent) = findings.missing_consent(spec, name)
+        {
+            findings.refusals.push(format!(
+                "{}, because the password in {name} of {} would be empty.\nSet its variable, as the last deploy \
+                 did.\nTo empty it, {consent}",
+                findings.outcome(spec),
+                spec.name
+            ));
+        }
+    }
+}
+
+/// Returns whether the deploy loses any variable, with or without consent.
+pub(super) fn check_unset(wish: &StackWish, findings: &mut Findings<'_>) -> bool {
+    let (given_up, lost): (Vec<_>, Vec<_>) =
+        wish.lost_variables.iter().partition(|(name, _)| findings.has_flag_for(name));
+    findings.effects.extend(given_up.iter().map(|(name, _)| format!("The variable {name} loses its value.")));
+    if !lost.is_empty() {
+        let names = Vec::from_iter(lost.iter().map(|(name, origin)| format!("{name} (from {origin})"))).join(", ");
+        let flags = Vec::from_iter(lost.iter().map(|(name, _)| format!("--give-up {name}"))).join(" ");
+        findings.refusals.push(format!(
+            "nothing was deployed, because the services would lose variables that the last deploy had: {names}.\nBring \
+             them along, or let the stack keep them for every clone: skep env set -p {} --from .env\nTo go on with \
+             their defaults or empty, add: {flags}",
+            wish.name
+        ));
+    }
+    !wish.lost_variables.is_empty()
+}

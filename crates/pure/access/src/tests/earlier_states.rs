@@ -1,0 +1,68 @@
+//! Every way back reads the one list of a volume's earlier states.
+
+use skep_model::backup::BackupHistory;
+use skep_model::resource::Resource;
+
+use super::restores::{restore, snapshot};
+use super::standbys::with_standbys;
+use super::volumes::{DATA, promote, undo};
+use super::*;
+
+/// The volume has a copy, a standby and a snapshot, from these seconds.
+fn with_states([copy, standby, saved]: [i64; 3]) -> Swarm {
+    let mut swarm = with_standbys([Some(standby); 2]);
+    swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).unwrap();
+    swarm.set_aside("n2", "kept", copy);
+    let mut saved = snapshot("saved", saved);
+    saved.details.swarm = swarm.view().lineage().owner;
+    swarm.save(DATA, saved.clone());
+    let target_since = swarm.view().backup_target(skep_model::backup::TargetSlot::First).unwrap().meta.created_at;
+    let history = BackupHistory { last_good: Some(saved), target_since, ..BackupHistory::default() };
+    swarm.change(swarm.view().put(Resource::new(DATA, history)));
+    swarm
+}
+
+/// For each state: its id, the request that leaves the choice to skep, and the one that names it.
+fn ways_back() -> [(&'static str, Intent, Intent); 3] {
+    [
+        ("kept", undo(None), undo(Some("kept"))),
+        ("standby", promote("", None), promote("n2", None)),
+        ("saved", restore(DATA, |_| ()), restore(DATA, |wish| wish.snapshot = "saved".into())),
+    ]
+}
+
+#[test]
+fn the_list_has_copies_standbys_and_snapshots_with_the_newest_first() {
+    let swarm = with_states([2, 1, 3]);
+    let states = crate::earlier_states(swarm.view(), DATA);
+    let listed = Vec::from_iter(states.iter().map(|state| (state.id.as_str(), state.place.as_str())));
+    assert_eq!(listed, [("saved", "the backup target"), ("kept", "n2"), ("standby", "n2")]);
+}
+
+#[test]
+fn after_a_loss_every_way_back_stops_at_a_newer_state_unless_the_older_one_is_named() {
+    for newest in 0..3 {
+        let mut seconds = [1; 3];
+        seconds[newest] = 2;
+        let newest = ways_back()[newest].0;
+        let way_to_newest = format!("`skep volume undo {DATA} {newest}` takes it");
+        for (id, unnamed, named) in ways_back() {
+            let mut swarm = with_states(seconds);
+            swarm.lose("n1");
+            if id == newest {
+                swarm.ask(ADMIN, &unnamed).unwrap();
+                continue;
+            }
+            swarm.refuses(&unnamed, &way_to_newest);
+            let told = swarm.ask(ADMIN, &named).unwrap().reply.warnings.join(" ");
+            assert!(told.contains(&way_to_newest), "{told}");
+        }
+    }
+}
+
+#[test]
+fn a_restore_of_data_that_is_in_use_only_mentions_the_newer_standby() {
+    let mut swarm = with_states([1, 3, 2]);
+    let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
+    assert!(told.contains("has a NEWER state: a standby"), "{told}");
+}
