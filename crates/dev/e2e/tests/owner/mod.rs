@@ -5,6 +5,7 @@
 //! replay and extend: `docs/howto/the-generated-owner.md`.
 
 mod actions;
+mod bucket;
 mod judge;
 mod player;
 mod project;

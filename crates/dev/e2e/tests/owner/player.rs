@@ -20,6 +20,8 @@ pub(crate) struct Owner {
     pub(crate) ran_outside: Vec<Kind>,
     /// Names of the volumes that the owner has given a schedule.
     pub(crate) protected: BTreeSet<String>,
+    /// Names of the volumes whose data has had a backup.
+    pub(crate) backed_up: BTreeSet<String>,
     serial: usize,
 }
 
@@ -33,6 +35,7 @@ impl Owner {
             expected: BTreeMap::new(),
             ran_outside: Vec::new(),
             protected: BTreeSet::new(),
+            backed_up: BTreeSet::new(),
             serial: 0,
         })
     }
@@ -187,8 +190,8 @@ impl Owner {
         let doubtful = Vec::from_iter(self.ran_outside.iter().copied().filter(|kind| kind.is_doubtful()));
         if !doubtful.is_empty() && !self.project.declares_data {
             let Some(refusal) = self.risk(&doubtful, &self.deploy_command("")?)? else { return Ok(()) };
-            let has_advice = refusal.contains("x-skep") && refusal.contains("--replace-files");
-            Rule::Consent.demands(has_advice, "the refusal does not name both x-skep and --replace-files")?;
+            let has_advice = refusal.contains("x-skep") && refusal.contains("--give-up");
+            Rule::Consent.demands(has_advice, "the refusal does not name both x-skep and --give-up")?;
             self.project.declares_data = true;
         }
         self.deploy()

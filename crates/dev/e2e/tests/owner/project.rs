@@ -100,6 +100,8 @@ pub(crate) struct Service {
     /// Says nothing of the kind, so that a message that names the service has not yet named the data.
     pub(crate) name: String,
     pub(crate) kind: Kind,
+    /// Name of its image, without the tag.
+    pub(crate) repository: &'static str,
     /// Name of its volume, folder or file.
     pub(crate) source: String,
     /// Name of its rows for the judge. It changes when the owner agrees to start empty.
@@ -117,6 +119,7 @@ impl Service {
         Self {
             name: format!("app{number}"),
             kind,
+            repository: "keeper",
             source: kind.to_string(),
             ledger: if kind.is_per_slot() { format!("{kind}.SLOT") } else { kind.to_string() },
             part: "",
@@ -126,8 +129,8 @@ impl Service {
         }
     }
 
-    fn image(&self) -> &'static str {
-        if self.kind == Implicit { "keeper:volume" } else { "keeper:plain" }
+    fn image(&self) -> String {
+        format!("{}:{}", self.repository, if self.kind == Implicit { "volume" } else { "plain" })
     }
 
     fn target(&self) -> String {

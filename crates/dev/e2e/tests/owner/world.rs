@@ -36,7 +36,8 @@ const IMAGES: &str = r#"tar -rf image.tar -C "$(dirname "$KEEPER")" ledger-keepe
     command='CMD ["/bin/sh", "-c", "trap \"sleep 0.2; exit\" TERM; /ledger-keeper & wait"]'
     docker import -c "$command" image.tar keeper:plain
     docker import -c "$command" -c 'VOLUME /data' image.tar keeper:volume
-    docker save -o image.tar keeper:plain keeper:volume
+    for tag in plain volume; do docker tag keeper:$tag rebuilt:$tag; done
+    docker save -o image.tar keeper:plain keeper:volume rebuilt:plain rebuilt:volume
     for host in $HOST2 $HOST3 $LAPTOP; do docker -H $host load -i image.tar; done"#;
 
 const SET_UP: &str = r#"mkdir bin shop

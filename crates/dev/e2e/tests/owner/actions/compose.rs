@@ -73,7 +73,7 @@ pub(super) fn replace_files(owner: &mut Owner, kind: Kind, _: usize) -> Verdict 
     let source = &before.service(kind).source;
     let (volume, _) = owner.volume(kind)?;
     owner.project.users(kind).for_each(|service| service.ledger = GIVEN_UP.to_owned());
-    owner.world.run(&owner.deploy_command(&format!("--replace-files {}/{source}", before.root()))?)?;
+    owner.world.run(&owner.deploy_command(&format!("--give-up {}/{source}", before.root()))?)?;
     owner.audit()?;
 
     let file = if kind == Kind::Onefile { source.clone() } else { format!("{source}/ledger") };

@@ -96,14 +96,14 @@ pub(super) fn rename_source(owner: &mut Owner, kind: Kind, choice: usize) -> Ver
     }
     owner.project.users(kind).for_each(|service| service.source.clone_from(&new));
     let Some(refusal) = owner.risk(&[kind], &owner.deploy_command("")?)? else { return Ok(()) };
-    let consent = format!("--leave-data {volume}");
+    let consent = format!("--give-up {volume}");
     Rule::Consent.demands(refusal.contains(&consent), format!("the refusal does not name {consent}"))?;
     let mut way_back = String::new();
     if choice % 2 == 1 && !kind.is_in_project() {
         owner.project.users(kind).for_each(|service| service.ledger.clone_from(&new));
         owner.world.run(&owner.deploy_command(&consent)?)?;
         owner.audit()?;
-        way_back = format!("--leave-data {}", owner.volume(kind)?.0);
+        way_back = format!("--give-up {}", owner.volume(kind)?.0);
     }
     if is_local {
         owner.world.run(&format!("mv {new} {old}"))?;
@@ -118,8 +118,12 @@ pub(super) fn rename_source(owner: &mut Owner, kind: Kind, choice: usize) -> Ver
     Ok(())
 }
 
-pub(super) fn rename_service(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
+/// For an odd choice the image gets a new name too, as one does that is built for its service.
+pub(super) fn rename_service(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
     let before = owner.project.clone();
+    if choice % 2 == 1 {
+        owner.project.service_mut(kind).repository = "rebuilt";
+    }
     owner.project.service_mut(kind).name = owner.fresh("renamed") + "x";
     // A volume without a name belongs to its service.
     if kind.is_unnamed() && owner.risk(&[kind], &owner.deploy_command("")?)?.is_some() {
@@ -132,7 +136,9 @@ pub(super) fn rename_service(owner: &mut Owner, kind: Kind, _: usize) -> Verdict
 pub(super) fn rename_stack(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let (volume, _) = owner.volume(kind)?;
     let plan = owner.world.attempt(&format!("skep stack plan -f {} -p store", owner.project.file()))?.output;
-    Rule::StartsOnItsData.demands(plan.contains(&volume), format!("the plan does not say that {volume} stays behind"))
+    let is_refused_for_shared_data = plan.contains("the stack shop") && plan.contains("--give-up");
+    let is_told = plan.contains(&volume) || is_refused_for_shared_data;
+    Rule::StartsOnItsData.demands(is_told, format!("the plan does not say that {volume} stays behind"))
 }
 
 /// Adds a service that reads the data, a folder in it, or a file in it.

@@ -8,6 +8,7 @@ mod compose;
 mod files;
 mod hosts;
 mod services;
+mod stages;
 mod verbs;
 mod volumes;
 
@@ -83,6 +84,19 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("protect", 6, has_home, backups::protect),
     live("restore", 3, has_home, backups::restore),
     live("rehearse", 2, has_home, backups::rehearse),
+    live("recover-now", 3, has_home, backups::recover_now),
+    live("lose-volume", 1, |face, kind| face != Face::Kubernetes && kind == Kind::Orders, backups::lose_volume),
+    live("damage-target", 1, has_home, backups::damage_target),
+    live("list-late", 1, is_whole_volume, backups::list_late),
+    live(
+        "stage",
+        4,
+        |face, kind| is_stack(face, kind) && matches!(kind, Kind::Unprefixed | Kind::Hostdir),
+        stages::stage,
+    ),
+    live("forget-env", 1, is_stack, stages::forget_env),
+    live("retry", 1, |face, kind| is_stack(face, kind) && is_volume(face, kind), stages::retry),
+    live("old-label", 1, |face, kind| is_stack(face, kind) && is_volume(face, kind), stages::old_label),
 ];
 
 const fn before(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {

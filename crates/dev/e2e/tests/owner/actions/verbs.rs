@@ -9,6 +9,9 @@ use crate::owner::project::Kind;
 pub(super) fn stop(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
     let (skep, name) = (skep(owner), &owner.project.service(kind).name);
     owner.world.run(&format!("{skep} stop {name}"))?;
+    if super::is_whole_volume(owner.project.face, kind) {
+        owner.world.run(&format!("{skep} cp {name}:/data/ledger ~/ledger; test -s ~/ledger"))?;
+    }
     if choice.is_multiple_of(2) { owner.world.run(&format!("{skep} start -d")).map(drop) } else { owner.deploy() }
 }
 

@@ -89,8 +89,8 @@ pub(super) fn import(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     owner.remove_services()?;
     let import = format!("skep volume import {volume} ~/backup.tar");
     let refusal = owner.risk(&[kind], &import)?.unwrap_or_default();
-    Rule::Consent.demands(refusal.contains("--replace"), "an import over data does not ask for --replace")?;
-    owner.world.run(&format!("{import} --replace"))?;
+    Rule::Consent.demands(refusal.contains("--give-up"), "an import over data does not ask for --give-up")?;
+    owner.world.run(&format!("{import} --give-up {volume}"))?;
     undo(owner, &volume)?;
     owner.deploy()?;
     owner.audit()?;
@@ -108,7 +108,7 @@ pub(super) fn copy(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     }
     owner.remove_services()?;
     owner.world.run(&format!("skep volume rename {volume} {spare}"))?;
-    if owner.protected.remove(&volume) {
+    if owner.protected.contains(&volume) {
         owner.protected.insert(spare.clone());
     }
     owner.world.run(&format!("skep volume copy {spare} {volume}"))?;
