@@ -185,7 +185,7 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await confirm();
   await soon("docker exec notes.1 cat /data/note", "saved");
   sh("docker exec notes.1 rm /data/note");
-  await press(`Files of notes in ${sh("skep backup ls -q notes")}`);
+  await press(`Files of notes in ${sh("skep backup ls -q notes | head -1")}`);
   await look("snapshot-files");
   await press("Restore note");
   await confirm({}, "returns to snapshot");
