@@ -1,5 +1,5 @@
-//! Who writes to each piece of data? A volume belongs to the stack that declares it, and another stack writes to it by
-//! `external` or by consent. Without this rule, staging from production's files would migrate production's data.
+//! A volume belongs to the stack that declares it, and another stack writes to it by `external` or by consent.
+//! Without this rule, staging from production's files would migrate production's data.
 
 use skep_model::STACK_LABEL;
 use skep_model::service::ServiceSpec;

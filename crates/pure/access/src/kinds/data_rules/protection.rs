@@ -1,5 +1,5 @@
-//! Whose protection gets weaker? A new label is its user's word. A return to labels that the service had earlier is
-//! more often the side effect of a rollback or of an old clone.
+//! The check of backup policies finds a write that weakens one. A new label is its user's word. A return to labels
+//! that the service had earlier is more often the side effect of a rollback or of an old clone.
 
 use skep_model::backup::policy::{KEEP_LABEL, PROMOTE_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
 use skep_model::backup::{Policy, TargetSlot};

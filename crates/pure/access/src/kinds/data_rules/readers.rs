@@ -1,4 +1,4 @@
-//! Which data loses its reader? Finds the paths in a service's containers that a write would part from their data.
+//! The check of readers finds the paths in a service's containers that a write would part from their data.
 
 use std::collections::BTreeSet;
 

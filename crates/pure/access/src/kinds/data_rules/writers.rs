@@ -1,4 +1,4 @@
-//! Who writes to each piece of data? Refuses a write that adds a second server to the files of another.
+//! The check of writers refuses a write that adds a second server to the files of another.
 
 use std::time::Duration;
 
