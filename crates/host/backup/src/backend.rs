@@ -114,7 +114,7 @@ impl Backend {
         Ok(data)
     }
 
-    fn read(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+    pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
         if range.is_some() {
             return self.store.read(&self.path(kind, id), range);
         }

@@ -3,17 +3,18 @@
 //! A prune deletes the data of every snapshot that it does not see. So it acts on one listing, which it has checked.
 
 use rustic_core::repofile::SnapshotId;
-use rustic_core::{FileType, Id, LimitOption, PruneOptions, PrunePlan};
-use skep_model::backup::Retention;
+use rustic_core::{FileType, Id, LimitOption, PruneOptions};
+use skep_model::backup::{IMAGES, SWARM_STATE};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::{Listing, Outcome, Phase};
+use crate::job::{Expiry, Listing, Outcome, Phase};
 use crate::lock::{Access, Lock};
 use crate::losses;
 use crate::repository::Session;
 use crate::store::DRAFTS;
 
-pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep: &[String]) -> Result<Outcome> {
+pub(crate) fn forget(session: &Session, expiry: &Expiry) -> Result<Outcome> {
+    let Expiry { retention, owner, keep, gives_up_broken } = expiry;
     losses::check_is_readable(session)?;
     // An exclusive lock that cannot be removed would stop the next backup.
     match try_to_delete(session) {
@@ -28,7 +29,9 @@ pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep
     let listed = snapshots.iter().map(|snapshot| snapshot.id.parse()).collect();
     settle_listing(session, session.checked(listed)?, keep)?;
     let expired = retention.expired(&snapshots, owner, keep, skep_os::clock::now());
-    let removed: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
+    let mut removed: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
+    let unexpired = snapshots.iter().map(|snapshot| &snapshot.id).filter(|id| !removed.contains(id));
+    removed.extend(check_losses(session, &Vec::from_iter(unexpired.cloned()), *gives_up_broken)?);
 
     session.backend.watch.update(|progress| progress.phase = Phase::Pruning);
     let mut options = PruneOptions::default();
@@ -39,7 +42,8 @@ pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep
     options.fast_repack = true;
     options.ignore_snaps = session.checked(removed.iter().map(|id| id.parse::<SnapshotId>()).collect())?;
     snapshots.retain(|snapshot| !removed.contains(&snapshot.id));
-    let plan = plan(session, &options, &Vec::from_iter(snapshots.iter().map(|snapshot| snapshot.id.clone())))?;
+    // The plan fails if a snapshot that stays lacks data, so it is made before anything is removed.
+    let plan = session.checked(session.rustic()?.prune_plan(&options))?;
     lock.confirm()?;
     for id in &options.ignore_snaps {
         match session.backend.delete(FileType::Snapshot, id) {
@@ -76,20 +80,19 @@ fn settle_listing(session: &Session, listed: Vec<Id>, known: &[String]) -> Resul
     Ok(())
 }
 
-/// The plan fails if a snapshot that stays lacks data, so it is made before anything is removed.
-fn plan(session: &Session, options: &PruneOptions, kept: &[String]) -> Result<PrunePlan> {
+/// Returns the snapshots that lack data, if the user has given them up. They may have the only copy of other files.
+fn check_losses(session: &Session, unexpired: &[String], gives_up_broken: bool) -> Result<Vec<String>> {
     let may_lack_data = losses::hide(session)?;
-    if let Some(pack) = session.backend.lost_pack().filter(|_| may_lack_data) {
-        let broken = losses::broken(session, kept)?;
-        if let Some(first) = broken.first() {
-            return Err(Error::damaged(format!(
-                "{pack} is missing, so {} of {} snapshots lack data, such as {first:.8}. Each later backup is whole. \
-                 Nothing is pruned until those have expired, or `restic forget` has removed them",
-                broken.len(),
-                kept.len()
-            )));
-        }
-        session.backend.store_mended_indexes()?;
+    let Some(pack) = session.backend.lost_pack().filter(|_| may_lack_data) else { return Ok(Vec::new()) };
+    let broken = losses::broken(session, unexpired)?;
+    if let Some(first) = broken.first().filter(|_| !gives_up_broken || broken.len() == unexpired.len()) {
+        return Err(Error::damaged(format!(
+            "{pack} is missing, so {} of {} snapshots lack data, such as {first:.8}. Each later backup is whole. \
+             Nothing is pruned until those have expired, or `skep backup now --give-up {}` has removed them",
+            broken.len(),
+            unexpired.len(),
+            if session.backend.name == IMAGES { SWARM_STATE } else { &session.backend.name }
+        )));
     }
-    session.checked(session.rustic()?.prune_plan(options))
+    session.backend.store_mended_indexes().map(|()| broken)
 }

@@ -45,9 +45,20 @@ pub enum Action {
     /// Restores into `scratch`, which must not exist, and removes it. Without `scratch`, or if its disk has less than
     /// twice the room, all data is read and checked but not written.
     Verify { repository: Repository, snapshot: String, scratch: Option<PathBuf> },
-    /// Removes the snapshots of `owner` that the rule does not keep, and then the data that no
-    /// snapshot uses. The snapshots with the whole ids in `keep` stay whatever the rule says.
-    Forget { repository: Repository, retention: Retention, owner: String, keep: Vec<String> },
+    /// Removes snapshots, and then the data that no snapshot uses.
+    Forget { repository: Repository, expiry: Expiry },
+}
+
+/// Decides which snapshots of a repository are removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// It applies to the snapshots of `owner` only.
+    pub retention: Retention,
+    pub owner: String,
+    /// Whole ids of the snapshots that stay whatever the retention says.
+    pub keep: Vec<String>,
+    /// True if every snapshot that lacks data goes too.
+    pub gives_up_broken: bool,
 }
 
 /// The repository of one volume.

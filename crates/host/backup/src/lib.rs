@@ -41,5 +41,5 @@ mod watch;
 
 pub use child::{Child, HookInput, perform};
 pub use error::{Error, ErrorKind, Result};
-pub use job::{Action, Backup, Event, Job, Listing, Outcome, Phase, Progress, Repository, Signal, Source};
+pub use job::{Action, Backup, Event, Expiry, Job, Listing, Outcome, Phase, Progress, Repository, Signal, Source};
 pub use process::{execute, run};

@@ -140,8 +140,6 @@ fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
         Action::Verify { repository, snapshot, scratch } => {
             context.in_background(|| restore::verify(&open(repository)?, snapshot, scratch.as_deref()))
         }
-        Action::Forget { repository, retention, owner, keep } => {
-            context.in_background(|| forget::forget(&open(repository)?, retention, owner, keep))
-        }
+        Action::Forget { repository, expiry } => context.in_background(|| forget::forget(&open(repository)?, expiry)),
     }
 }

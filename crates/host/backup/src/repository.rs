@@ -106,12 +106,18 @@ impl Session {
 
     /// Returns the only snapshot whose id begins with `prefix`.
     pub(crate) fn snapshot(&self, prefix: &str) -> Result<SnapshotFile> {
-        let mut ids = self.backend.ids(FileType::Snapshot)?;
-        ids.retain(|(id, _)| !prefix.is_empty() && id.to_hex().starts_with(prefix));
-        let [(id, _)] = ids[..] else {
-            return Err(Error::new(ErrorKind::NoSnapshot, format!("{} snapshots have the id {prefix:?}", ids.len())));
+        let not_one = |count| Error::new(ErrorKind::NoSnapshot, format!("{count} snapshots have the id {prefix:?}"));
+        // A target may list a new snapshot late, and a whole id needs no listing.
+        let id = match prefix.parse::<Id>() {
+            Ok(id) => id,
+            Err(_) => {
+                let mut ids = self.backend.ids(FileType::Snapshot)?;
+                ids.retain(|(id, _)| !prefix.is_empty() && id.to_hex().starts_with(prefix));
+                let [(id, _)] = ids[..] else { return Err(not_one(ids.len())) };
+                id
+            }
         };
-        let sealed = self.backend.get(FileType::Snapshot, &id, None)?;
+        let sealed = self.backend.read(FileType::Snapshot, &id, None)?.ok_or_else(|| not_one(0))?;
         self.decode(id, &sealed).ok_or_else(|| Error::damaged(format!("snapshot {id} cannot be decrypted")))
     }
 

@@ -73,6 +73,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         began_at,
         images,
         unsaved_images,
+        release: _,
     } = details.clone();
     serde_json::to_string(&Description {
         swarm,
@@ -176,6 +177,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
             began_at,
             images,
             unsaved_images,
+            release: String::new(),
         },
         files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
         bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),

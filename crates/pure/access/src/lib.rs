@@ -73,6 +73,7 @@ pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;
 pub use kinds::stacks::with_data::revision_with_backup_of;
+pub use kinds::transfers::former_names::former_names;
 pub use kinds::transfers::plan::{plan_export, plan_transfer};
 pub use kinds::transfers::swap_outcome;
 pub use kinds::volumes::check_has_homes;

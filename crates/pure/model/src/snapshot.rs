@@ -1,8 +1,9 @@
 //! Snapshots: the backups in a repository.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::{Labels, Timestamp};
 
@@ -40,6 +41,9 @@ pub struct Details {
     pub stack: Option<String>,
     /// The stack's last good revision at that time, whose images can read the data. 0 if it had none.
     pub revision: u64,
+    /// A hash of the programs that had used the data. Empty if it is not known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub release: String,
     /// Other volumes of the same tasks that were paused at the same moment. They are restored together.
     pub companions: Vec<String>,
     /// The volumes that the stack used and wanted backed up at that time. A restore of the stack leaves out others.
@@ -82,6 +86,13 @@ pub struct SavedImage {
 }
 
 impl Details {
+    /// Returns the value of `release` for these programs, each of which is a list of words.
+    pub fn release_of(programs: &BTreeSet<Vec<&str>>) -> String {
+        const BYTES: usize = 8;
+        let lines = Vec::from_iter(programs.iter().map(|words| words.join("\0")));
+        hex::encode(&Sha256::digest(lines.join("\n"))[..BYTES])
+    }
+
     /// The swarm and the stack. Retention leaves the snapshots of other owners, whose volume only had the same name.
     pub fn owner(&self) -> String {
         self.stack.as_ref().map_or_else(|| self.swarm.clone(), |stack| format!("{}/{stack}", self.swarm))

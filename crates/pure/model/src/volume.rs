@@ -72,6 +72,16 @@ pub struct VolumeStatus {
     /// The cordoned home from which `kubectl drain` has asked for a move. That move is repeated if it fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evicted_from: Option<NodeId>,
+    /// Present if `skep volume copy` has given it its data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<CopyOf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOf {
+    pub volume: String,
+    /// Time of the copy. `None` if a task was writing to the source then.
+    pub whole_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

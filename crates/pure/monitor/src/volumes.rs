@@ -118,6 +118,7 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         obstacle: String::new(),
         copies,
         earlier_states: skep_access::earlier_states(view, volume.name).into_iter().map(state_row).collect(),
+        former_names: skep_access::former_names(view, volume.name).into_iter().map(str::to_owned).collect(),
         moving: moves::row(view, volume),
         moved_at: time(volume.status.moved_at.max(replication::taken_over_at(volume))),
         failure: volume.status.failure.as_ref().map(moves::failure),

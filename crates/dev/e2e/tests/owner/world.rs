@@ -22,6 +22,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Errors that ask to run the command again.
 const OVERTAKEN: [&str; 2] = ["update out of sequence", "has changed since this plan was made"];
+const DESCRIBE_SWARM: &str =
+    "skep volume ls; skep backup status || true; docker service ls -q | xargs -rn1 skep service explain";
 
 /// Starts a host's daemon. The hosts share this machine's files, so each first gets its own `$SRV` and witness.
 const BOOT: &str = r#"#!/bin/sh -e
@@ -182,7 +184,7 @@ impl World {
                 return Ok(found);
             }
             if Instant::now() > deadline {
-                let state = self.ask("skep volume ls; docker service ls -q | xargs -rn1 skep service explain").output;
+                let state = self.ask(DESCRIBE_SWARM).output;
                 rule.demands(false, format!("not within {PATIENCE:?}: {what}\n{}", as_comment(&state)))?;
             }
             std::thread::sleep(pause);

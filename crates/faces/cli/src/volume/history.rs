@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_api::backup::SnapshotList;
-use skep_model::overview::{StateRow, VolumeRow};
+use skep_model::overview::{SnapshotRow, StateRow, VolumeRow};
 use skep_model::text::plain;
 
 use super::backups::Which;
@@ -17,9 +17,10 @@ pub(super) const SECOND_TARGET: &str = "the second target";
 /// Returns the states that the swarm knows with all snapshots of both targets, the newest first. A target that cannot
 /// be read gets a warning.
 pub(super) async fn all_states(api: &Api, volume: VolumeRow) -> Vec<StateRow> {
-    let VolumeRow { name, mut earlier_states, backup, second_backup, .. } = volume;
+    let VolumeRow { name, former_names, mut earlier_states, backup, second_backup, .. } = volume;
+    let names = [vec![name.clone()], former_names].concat();
     for (second, place) in [(false, "the backup target"), (true, SECOND_TARGET)] {
-        let listing = format!("{}&{}", snapshots_path(std::slice::from_ref(&name), None), Which { second });
+        let listing = format!("{}&{}", snapshots_path(&names, None), Which { second });
         let SnapshotList { snapshots, problems } = match api.call_patiently("GET", &listing, &()).await {
             Ok(list) => list,
             // The swarm may have no such target.
@@ -30,13 +31,20 @@ pub(super) async fn all_states(api: &Api, volume: VolumeRow) -> Vec<StateRow> {
         for snapshot in snapshots {
             let id = format!("{:.8}", snapshot.id);
             earlier_states.retain(|known| known.id != id);
-            let place =
-                if snapshot.remark.is_empty() { place.to_owned() } else { format!("{place} ({})", snapshot.remark) };
+            let remarks = remarks(&name, &snapshot).join(", ");
+            let place = if remarks.is_empty() { place.to_owned() } else { format!("{place} ({remarks})") };
             earlier_states.push(StateRow { id, kind: SNAPSHOT.to_owned(), moment: snapshot.moment, place });
         }
     }
     earlier_states.sort_by_key(|state| std::cmp::Reverse(state.moment.parse::<jiff::Timestamp>().ok()));
     earlier_states
+}
+
+fn remarks(name: &str, snapshot: &SnapshotRow) -> Vec<String> {
+    let revision = (snapshot.revision > 0).then(|| format!("under revision {}", snapshot.revision));
+    let former_name = (snapshot.volume != name).then(|| format!("as {}", snapshot.volume));
+    let remark = Some(snapshot.remark.clone()).filter(|remark| !remark.is_empty());
+    [revision, former_name, remark].into_iter().flatten().collect()
 }
 
 pub(super) async fn print(api: &Api, name: &str, list: List) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use skep_backup::{ErrorKind, Listing, Outcome, hook};
-use skep_model::backup::{Credential, RecoveryKey, S3Target, Snapshot, Target};
+use skep_model::backup::{Credential, RecoveryKey, Retention, S3Target, Snapshot, Target};
 
 use crate::files::{assert_same, files_in, noise};
 use crate::fixture::{Fixture, NAME, Process, assert_fails, execute, output_of, snapshot_of, wait_until};
@@ -200,6 +200,24 @@ fn check_mended_after(lose: fn(&Fixture)) {
 #[test]
 fn a_pack_that_the_target_has_lost_is_sent_again() {
     check_mended_after(|fixture| fs::remove_file(largest_pack(fixture)).unwrap());
+}
+
+#[test]
+fn a_snapshot_that_lacks_data_stays_until_it_is_given_up() {
+    let fixture = Fixture::new();
+    fixture.write("removed", noise(100));
+    let (broken, _) = first_backup(&fixture);
+    fs::remove_file(largest_pack(&fixture)).unwrap();
+    fs::remove_file(fixture.path("volume/removed")).unwrap();
+    assert_fails(fixture.forget(Retention::USUAL, Vec::new(), true), ErrorKind::Damaged, "1 of 1 snapshots");
+    let whole = fixture.back_up_live().unwrap();
+    assert_fails(fixture.forget(Retention::USUAL, Vec::new(), false), ErrorKind::Damaged, "backup now --give-up");
+    let Ok(Outcome::Forgotten { removed, .. }) = fixture.forget(Retention::USUAL, Vec::new(), true) else {
+        panic!("nothing was removed");
+    };
+    assert_eq!(removed, [broken.id]);
+    assert_same(&fixture.path("volume"), &fixture.restore(&whole, "restored").unwrap());
+    fixture.check_by_restic();
 }
 
 #[test]

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use skep_backup::{Action, Backup, ErrorKind, Event, Job, Listing, Outcome, Repository, Result, Signal, Source};
+use skep_backup::{
+    Action, Backup, ErrorKind, Event, Expiry, Job, Listing, Outcome, Repository, Result, Signal, Source,
+};
 use skep_model::Timestamp;
 use skep_model::backup::{Details, RecoveryKey, Retention, SWARM_STATE, Snapshot, Target};
 use tempfile::TempDir;
@@ -160,8 +162,12 @@ impl Fixture {
     }
 
     pub(crate) fn keep_last(&self) -> Result<Outcome> {
-        let retention = Retention { last: 1, ..Retention::default() };
-        self.run(Action::Forget { repository: self.repository(), retention, owner: SWARM.to_owned(), keep: Vec::new() })
+        self.forget(Retention { last: 1, ..Retention::default() }, Vec::new(), false)
+    }
+
+    pub(crate) fn forget(&self, retention: Retention, keep: Vec<String>, gives_up_broken: bool) -> Result<Outcome> {
+        let expiry = Expiry { retention, owner: SWARM.to_owned(), keep, gives_up_broken };
+        self.run(Action::Forget { repository: self.repository(), expiry })
     }
 
     pub(crate) fn restic(&self, arguments: &[&str]) -> Command {

@@ -107,6 +107,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     let fixture = Fixture::new();
     fixture.write("file", "12345");
     let details = Details {
+        release: String::new(),
         supersedes: Vec::new(),
         is_extra: true,
         folder: Some("/srv".to_owned()),

@@ -5,11 +5,11 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use skep_backup::{Action, ErrorKind};
+use skep_backup::ErrorKind;
 use skep_model::backup::{Retention, S3Target, SftpTarget, Target};
 
 use crate::files::{assert_same, noise};
-use crate::fixture::{Fixture, NAME, SWARM, assert_fails, snapshot_of, wait_until};
+use crate::fixture::{Fixture, NAME, assert_fails, snapshot_of, wait_until};
 use crate::relay;
 
 const NO_OBJECTS: &str = "200 OK\r\n\r\n<ListBucketResult></ListBucketResult>";
@@ -90,12 +90,9 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
             (lists_snapshots && wrong_listings.contains(&listings.fetch_add(1, Ordering::Relaxed)))
                 .then_some(NO_OBJECTS)
         });
-        let (retention, keep) = (Retention::USUAL, vec![newest.id.clone()]);
-        let outcome =
-            fixture.run(Action::Forget { repository: fixture.repository(), retention, owner: SWARM.into(), keep });
+        let outcome = fixture.forget(Retention::USUAL, vec![newest.id.clone()], false);
         assert!(outcome.err().is_none_or(|error| error.message.contains("did not list it")));
-        fixture.target = Target::S3(target.clone());
-        fixture.verify(&newest, None).unwrap();
+        fixture.verify(&newest, None).expect("its whole id needs no listing");
     }
 
     fixture.target =

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use skep_model::Labels;
 use skep_model::backup::policy::{KEEP_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
 use skep_model::backup::{Off, Policy, Protection, TargetSlot};
 use skep_model::service::{Service, ServiceSpec};
+use skep_model::volume::database;
+use skep_model::{Labels, STACK_LABEL};
 use skep_store::View;
 
 use super::volumes::{cannot, find};
@@ -98,10 +99,14 @@ pub(super) fn warn_of_kept(view: &View, spec: &ServiceSpec) -> Vec<String> {
 /// Docker's update of one service makes no revision, so it has no backup to return to.
 pub(super) fn warn_of_new_image(view: &View, live: &Service, spec: &ServiceSpec) -> Option<String> {
     view.backup_target(TargetSlot::First).filter(|_| live.spec.task.container.image != spec.task.container.image)?;
-    written_mounts(view, live).into_iter().map(|mount| mount.name).find_map(|name| {
+    // Many programs migrate their database at their start.
+    let of_stack = live.spec.labels.get(STACK_LABEL).into_iter().flat_map(|stack| view.services_of(stack));
+    let databases = of_stack.map(|other| &**other).filter(|other| database::is_server(&other.spec.task.container));
+    let mounts = [live].into_iter().chain(databases).flat_map(|service| written_mounts(view, service));
+    mounts.map(|mount| mount.name).find_map(|name| {
         let moment = view.backup_history(TargetSlot::First, &name)?.last_good.as_ref()?.moment.whole_seconds();
         Some(format!(
-            "a new image starts on {name}, whose last backup is from {moment}; only `skep deploy` takes one first"
+            "a new image may change {name}, whose last backup is from {moment}; only `skep deploy` takes one first"
         ))
     })
 }

@@ -19,6 +19,7 @@ pub use self::source::why_not_loadable;
 pub(crate) use self::source::{in_place, isolated};
 use super::backup_target;
 use super::backups::{create_run, list};
+use super::transfers::former_names::former_names;
 use super::volume_facts::{hostname, is_at_home, is_up};
 use super::volumes::{report_of, size};
 use crate::admitted::Admitted;
@@ -44,7 +45,13 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     check_wish(view, wish).map_err(refuse)?;
     let node = (!wish.node.is_empty()).then(|| view.find_node(&wish.node)).transpose()?.map(|node| node.id.clone());
     node.as_ref().map(|node| report_of(view, node)).transpose().map_err(refuse)?;
-    let Choice { snapshots, mut notes } = choose(&catalog(request, wish)?, wish).map_err(refuse)?;
+    let catalog = catalog(request, wish)?;
+    let former = former_name_with_snapshot(view, &catalog, wish);
+    let Choice { snapshots, mut notes } = match former {
+        Some((name, former)) => catalog.of_former_name(name, former, &wish.snapshot),
+        None => choose(&catalog, wish),
+    }
+    .map_err(refuse)?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
     if !wish.plan.is_empty() && wish.plan != plan {
@@ -57,7 +64,10 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
         admitted.reply.plan = plan;
         return Ok(admitted.warning([sentence]));
     }
-    let volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
+    let mut volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
+    if let Some((_, former)) = former {
+        volumes.values_mut().for_each(|source| former.clone_into(&mut source.from));
+    }
     volumes.keys().try_for_each(|name| check_restorable(view, name)).map_err(refuse)?;
     let listed = request.facts.listings.as_deref().map(|listings| (wish.slot, listings));
     for (name, Restoration { snapshot, .. }) in volumes.iter().filter(|_| wish.new_name.is_empty()) {
@@ -71,6 +81,18 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     let mut admitted = create_run(request, "volume.restore", list(sources), run(Work::Restore { volumes, node }))?;
     admitted.reply.plan = plan;
     Ok(admitted.warning(consequences).warning(notes))
+}
+
+/// Returns the volume and its name before a rename, if the wanted snapshot is of that time.
+fn former_name_with_snapshot<'a>(
+    view: &'a View,
+    catalog: &Catalog<'_>,
+    wish: &'a RestoreWish,
+) -> Option<(&'a str, &'a str)> {
+    let Selection::Volumes(names) = &wish.selection else { return None };
+    let name = names.first().filter(|name| wish.path.is_empty() && !catalog.has_snapshot(name, &wish.snapshot))?;
+    let former = former_names(view, name).into_iter().find(|former| catalog.has_snapshot(former, &wish.snapshot))?;
+    Some((name, former))
 }
 
 /// A stack gets the volumes that can be restored. `notes` gets a sentence on each of the others.
@@ -207,7 +229,10 @@ pub(super) fn check_restorable(view: &View, name: &str) -> std::result::Result<(
 /// Asks for the listings: of one volume and then of its group, or of all, since only snapshots know their stack.
 fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>> {
     let named = match &wish.selection {
-        Selection::Volumes(names) => Vec::from_iter(names.iter().cloned()),
+        Selection::Volumes(names) => {
+            let former = names.iter().flat_map(|name| former_names(request.view, name)).map(str::to_owned);
+            Vec::from_iter(names.iter().cloned().chain(former))
+        }
         Selection::Stack(_) | Selection::All => Vec::new(),
     };
     let Some(listings) = &request.facts.listings else {

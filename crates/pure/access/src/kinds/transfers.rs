@@ -10,7 +10,7 @@ mod presence;
 
 use skep_model::backup::Protection;
 use skep_model::resource::{Resource, Stored};
-use skep_model::volume::{Home, Marker, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_model::volume::{CopyOf, Home, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Format, View};
 
@@ -60,6 +60,12 @@ pub(crate) fn complete(
     status.settle(plan.node.clone(), Origin::SetAside(staged.key()));
     status.is_provisional =
         view.format() >= Format::THIRD && matches!(transfer, Transfer::Import(to) if to.is_provisional);
+    if let Transfer::Copy { from, .. } = transfer
+        && view.format() >= Format::FOURTH
+    {
+        let whole_at = running_writer(view, from).is_none().then_some(now);
+        status.copy_of = Some(CopyOf { volume: from.clone(), whole_at });
+    }
     let mut changes = Vec::new();
     if let Some(old) = &renamed {
         former_names::inherit(&mut spec.labels, old, name);
@@ -91,6 +97,7 @@ pub(super) fn with_data_spent(view: &View, volume: &Stored<'_, Volume>, now: Tim
         status.spent.extend(volume.status.data_as_spent(volume.spec, now));
     }
     status.failure = None;
+    status.copy_of = None;
     status
 }
 
@@ -117,18 +124,21 @@ fn consequences(view: &View, plan: &TransferPlan) -> Vec<String> {
             None => format!("The volume of this name on {host} stays there, and services do not use it."),
         });
     }
-    if let Some(source) = &plan.source {
-        let mut writers = users(view, &source.name).into_iter().filter(|(_, mount)| !mount.read_only);
-        let runs = |name: &str| {
-            view.service_named(name)
-                .is_some_and(|service| view.tasks_of_service(&service.id).any(|task| task.is_live()))
-        };
-        if let Some((writer, _)) = writers.find(|(spec, _)| runs(&spec.name)) {
-            let (writer, source) = (&writer.name, &source.name);
-            sentences.push(format!("{writer} goes on writing to {source}, and this copy lacks those writes."));
-        }
+    if let Some(source) = plan.source.as_ref().map(|source| &source.name)
+        && let Some(writer) = running_writer(view, source)
+    {
+        sentences.push(format!("{writer} goes on writing to {source}, and this copy lacks those writes."));
     }
     sentences
+}
+
+/// Returns the name of a service that has a task and may write to the volume.
+fn running_writer(view: &View, volume: &str) -> Option<String> {
+    let runs = |name: &String| {
+        view.service_named(name).is_some_and(|service| view.tasks_of_service(&service.id).any(|task| task.is_live()))
+    };
+    let writers = users(view, volume).into_iter().filter(|(_, mount)| !mount.read_only);
+    writers.map(|(spec, _)| spec.name.clone()).find(runs)
 }
 
 /// Says how the swap after a transfer has ended, or returns `None` while `node` is still at it.

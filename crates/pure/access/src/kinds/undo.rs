@@ -90,10 +90,17 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     if report.volumes.get(name).is_some_and(|present| present.is_homeless) {
         return Err(refuse(format!("{host} has another kind of volume with this name; remove that first")));
     }
+    let choice = Choice { volume: name, id: &kept.key, moment: kept.copy.since, is_named: key.is_some() };
+    let newer = name_newer(view, &choice, None, now).map_err(refuse)?;
     if key.is_none() && kept.is_source_of_move(&volume) {
+        let keeping = if is_at_home(view, &volume) {
+            format!("`skep volume move {name} {host}` takes the present data back there")
+        } else {
+            "The present data returns with its node".to_owned()
+        };
         let mut reason = format!(
-            "a move left {taken}, which lacks all later writes. `skep volume move {name} {host}` takes the present \
-             data back there; `skep volume undo {name} {}` goes on with the older data",
+            "a move left {taken}, which lacks all later writes. {keeping}; `skep volume undo {name} {}` goes on with \
+             the older data",
             kept.key
         );
         if let Some(earlier) = copies.last() {
@@ -108,8 +115,7 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
 
     let mut status = with_data_spent(view, &volume, now);
     let mut consequences = vec![format!("The volume {name} goes on with {taken}.")];
-    let choice = Choice { volume: name, id: &kept.key, moment: kept.copy.since, is_named: key.is_some() };
-    consequences.extend(name_newer(view, &choice, None, now).map_err(refuse)?);
+    consequences.extend(newer);
     status.spent.retain(|spent| !kept.is(spent));
     if let Some(node) = volume.status.home.node() {
         consequences.push(format!(

@@ -1,7 +1,8 @@
 //! Importing, copying and renaming volumes.
 
 use skep_model::VolumeId;
-use skep_model::volume::{Home, LocalVolume, Marker, Origin, SetAsideCopy, SpentCopy};
+use skep_model::backup::Work;
+use skep_model::volume::{Home, LocalVolume, Marker, Origin, SetAsideCopy, SpentCopy, Volume};
 
 use super::volumes::{DATA, id, marker, shop};
 use super::*;
@@ -110,4 +111,32 @@ fn an_undo_does_not_take_the_files_of_an_import_that_failed() {
     let mut swarm = shop();
     swarm.stage_transfer(ADMIN, Transfer::Import(over(DATA))).unwrap();
     swarm.refuses(&Intent::UndoVolume { name: DATA.into(), copy: None }, "no copy of it is set aside");
+}
+
+#[test]
+fn a_renamed_volume_returns_to_a_snapshot_of_its_former_name() {
+    let mut swarm = shop();
+    swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).unwrap();
+    swarm.save(DATA, super::restores::snapshot("early", 1));
+    swarm.ask(ADMIN, &Intent::RemoveService { reference: "shop_web".into() }).unwrap();
+    swarm.transfer(SHOP, Transfer::Rename { from: DATA.into(), to: to("shop_rows") }).unwrap();
+    let restore = super::restores::restore("shop_rows", |wish| wish.snapshot = "early".into());
+    let run = swarm.ask(ADMIN, &restore).unwrap().reply.id;
+    let Work::Restore { volumes, .. } = swarm.run_named(&run).work else { panic!("no restore") };
+    assert_eq!((volumes.len(), volumes["shop_rows"].from.as_str()), (1, DATA));
+}
+
+#[test]
+fn a_service_goes_on_with_a_copy_only_if_that_has_its_last_writes() {
+    let mut swarm = shop();
+    let switch = |spec: &mut ServiceSpec| spec.task.container.mounts[0].source = "shop_new".into();
+    swarm.transfer(ADMIN, Transfer::Copy { from: DATA.into(), to: to("shop_new") }).unwrap();
+    let copy = swarm.view().get::<Volume>("shop_new").unwrap();
+    let (whole, mut stale) = (copy.status.clone(), copy.status.clone());
+    stale.copy_of.as_mut().unwrap().whole_at = None;
+    swarm.change(swarm.view().put(copy.with_status(stale)));
+    assert_refused(swarm.update(ADMIN, "shop_web", switch), "skep volume copy shop_data shop_new --give-up shop_new");
+    let copy = swarm.view().get::<Volume>("shop_new").unwrap();
+    swarm.change(swarm.view().put(copy.with_status(whole)));
+    swarm.update(ADMIN, "shop_web", switch).unwrap();
 }

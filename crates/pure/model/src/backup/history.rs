@@ -41,6 +41,9 @@ pub struct BackupHistory {
     /// True if the last upkeep was not allowed to delete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_append_only: bool,
+    /// True if a user lets the next upkeep remove the snapshots whose data the target has lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gives_up_broken: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -191,6 +191,9 @@ pub enum Job {
         retention: Retention,
         keep: Vec<String>,
         owner: String,
+        /// True if the snapshots that lack data are removed too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        gives_up_broken: bool,
     },
 }
 

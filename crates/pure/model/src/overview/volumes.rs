@@ -32,6 +32,8 @@ pub struct VolumeRow {
     pub copies: Vec<CopyRow>,
     /// The states to which it can return, the newest first. Of its snapshots, only each target's last is here.
     pub earlier_states: Vec<StateRow>,
+    /// Its names before a rename, under which the target has its earlier snapshots.
+    pub former_names: Vec<String>,
     /// The move that is requested or under way.
     pub moving: Option<MoveRow>,
     /// End of the last move that succeeded.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_backup::{Action, Backup, Outcome, Repository, Source};
+use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_control::stacks::images_in_use;
 use skep_image::{ImageId, ProgressSender};
 use skep_model::backup::{BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot};
@@ -119,15 +119,16 @@ impl Work {
     }
 
     /// Removes the images that none of these snapshots of the state names.
-    pub(super) async fn forget_images(&self, states: &[Snapshot], owner: &str) -> Result<()> {
+    pub(super) async fn forget_images(&self, states: &[Snapshot], of_states: Expiry) -> Result<()> {
         let keep = BTreeSet::from_iter(
             states.iter().flat_map(|state| &state.details.images).map(|image| image.snapshot.clone()),
         );
-        if self.saved_images(owner).await?.iter().all(|image| keep.contains(&image.snapshot)) {
+        if self.saved_images(&of_states.owner).await?.iter().all(|image| keep.contains(&image.snapshot)) {
             return Ok(());
         }
         let (repository, keep) = (self.repository_of_images()?, Vec::from_iter(keep));
-        let action = Action::Forget { repository, retention: Retention::default(), owner: owner.to_owned(), keep };
+        let action =
+            Action::Forget { repository, expiry: Expiry { retention: Retention::default(), keep, ..of_states } };
         self.processes.perform(action, Input::Nothing).await.map(drop)
     }
 

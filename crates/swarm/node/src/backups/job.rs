@@ -6,12 +6,10 @@ use std::sync::Arc;
 
 use skep_agent::backups::Event;
 use skep_agent::spec::LABEL_SERVICE_ID;
-use skep_backup::{Action, Backup, Outcome, Repository, Source};
+use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_engine::container::{ContainerRecord, Status};
 use skep_model::ServiceId;
-use skep_model::backup::{
-    BackupCommands, Details, Job, JobResult, Method, Retention, SWARM_STATE, SWARM_STATE_FILE, Snapshot,
-};
+use skep_model::backup::{BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot};
 use skep_model::error::sentence;
 use skep_model::volume::Marker;
 use skep_os::blocking;
@@ -46,8 +44,10 @@ impl Work {
                 Box::pin(self.restore_path(marker, folder.as_deref(), snapshot, path)).await
             }
             Job::RestoreImages(images) => Box::pin(self.restore_images(images)).await,
-            Job::Upkeep { trial, retention, keep, owner } => {
-                Box::pin(self.tidy(trial.as_deref(), *retention, keep, owner)).await
+            Job::Upkeep { trial, retention, keep, owner, gives_up_broken } => {
+                let (owner, keep) = (owner.clone(), keep.clone());
+                let expiry = Expiry { retention: *retention, owner, keep, gives_up_broken: *gives_up_broken };
+                Box::pin(self.tidy(trial.as_deref(), expiry)).await
             }
         };
         self.processes.reporter.send(Event::Ended(self.volume().to_owned(), result));
@@ -161,21 +161,20 @@ impl Work {
         }
     }
 
-    async fn tidy(&self, trial: Option<&str>, retention: Retention, keep: &[String], owner: &str) -> Result<JobResult> {
+    async fn tidy(&self, trial: Option<&str>, expiry: Expiry) -> Result<JobResult> {
         if let Some(snapshot) = trial {
             let tried = self.verify(self.repository(), snapshot).await?;
             for image in tried.details.images.iter().filter(|_| self.volume() == SWARM_STATE) {
                 self.verify(self.repository_of_images()?, &image.snapshot).await?;
             }
         }
-        let action =
-            Action::Forget { repository: self.repository(), retention, owner: owner.to_owned(), keep: keep.to_vec() };
+        let action = Action::Forget { repository: self.repository(), expiry: expiry.clone() };
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
         match self.processes.perform(action, Input::Nothing).await? {
             Outcome::AppendOnly => Ok(JobResult::Tidied { kept: 0, removed: 0, is_append_only: true }),
             Outcome::Forgotten { removed, kept } => {
                 if self.volume() == SWARM_STATE && !removed.is_empty() {
-                    self.forget_images(&kept, owner).await?;
+                    self.forget_images(&kept, expiry).await?;
                 }
                 Ok(JobResult::Tidied { kept: count(kept.len()), removed: count(removed.len()), is_append_only: false })
             }

@@ -13,7 +13,8 @@ fn data_name(owner: &Owner, kind: Kind) -> Verdict<String> {
     }
     owner.world.find(Rule::Protected, "the table has the folder", || {
         let rows = owner.world.protection();
-        rows.iter().filter_map(|row| row["Name"].as_str()).find(|name| name.contains("hostdir")).map(String::from)
+        let mut names = rows.iter().filter_map(|row| row["Name"].as_str());
+        names.find(|name| name.contains("hostdir") && !name.starts_with("staging")).map(String::from)
     })
 }
 
@@ -85,11 +86,9 @@ pub(super) fn damage_target(owner: &mut Owner, kind: Kind, choice: usize) -> Ver
     let files = owner.world.attempt(&format!("skep backup files {name} /rows && skep backup cat {name} ledger"))?;
     let is_whole = files.code == 0 || (kind == Kind::Onefile && files.output.contains("has no"));
     Rule::Protected.demands(is_whole, "the backup after the loss lacks data")?;
-    // The table is red as long as the broken snapshots are there, so the owner removes them.
+    // The table is red as long as the broken snapshots are there, so the owner gives them up.
     await_upkeep(owner)?;
-    owner
-        .world
-        .run(&format!("skep backup ls -q {name} | head -n -1 | xargs -i sh -c 'rm ~/target/{name}/snapshots/{{}}*'"))?;
+    owner.world.run(&format!("skep backup now -q --give-up {name}"))?;
     restore(owner, kind, choice)
 }
 

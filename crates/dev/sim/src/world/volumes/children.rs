@@ -135,7 +135,7 @@ impl World {
                 self.job_reaches(Stage::Restored, host, run);
                 Ok(JobResult::Restored)
             }
-            Job::Upkeep { trial, retention, keep, owner } => {
+            Job::Upkeep { trial, retention, keep, owner, .. } => {
                 let repository = self.repository(name, child)?;
                 if trial.as_ref().is_some_and(|id| !repository.iter().any(|saved| saved.snapshot.id == *id)) {
                     return Err("the snapshot for the trial is gone".to_owned());

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use skep_model::service::ServiceSpec;
+use skep_store::View;
 
 use super::comparison::Comparison;
 use super::permit::Permit;
 use crate::denied::{Denied, Result};
 
 pub(super) struct Findings<'a> {
+    view: &'a View,
     /// The values of `--give-up`.
     given_up: &'a [String],
     is_deploy: bool,
@@ -20,8 +22,9 @@ pub(super) struct Findings<'a> {
 }
 
 impl<'a> Findings<'a> {
-    pub(super) fn new(comparison: &Comparison<'_>, given_up: &'a [String]) -> Self {
+    pub(super) fn new(comparison: &Comparison<'a>, given_up: &'a [String]) -> Self {
         Self {
+            view: comparison.view,
             given_up,
             is_deploy: !comparison.revisions.is_empty(),
             is_rollback_of_service: comparison.is_rollback_of_service,
@@ -42,7 +45,8 @@ impl<'a> Findings<'a> {
 
     /// Says what a refusal has prevented.
     pub(super) fn outcome(&self, spec: &ServiceSpec) -> &'static str {
-        self.permit(spec).outcome()
+        let is_new = !self.is_deploy && self.view.service_named(&spec.name).is_none();
+        if is_new { "nothing was created" } else { self.permit(spec).outcome() }
     }
 
     /// Returns what the user must add to give `name` up, or `None` if a flag or the service's label does so.

@@ -8,9 +8,9 @@ use skep_model::service::ServiceSpec;
 use skep_model::shipped::{is_in, is_in_any, join};
 use skep_model::storage::holds_data;
 use skep_model::task::{ContainerSpec, Mount};
-use skep_model::volume::database;
 use skep_model::volume::history::DataHistory;
 use skep_model::volume::writers::Program;
+use skep_model::volume::{Volume, database};
 
 use super::backing::{
     Backing, backing, is_guarded_folder, is_same_part, paths_in_memory, targets, volume_name, with_plain_mounts,
@@ -209,6 +209,9 @@ impl Check<'_, '_> {
             let is_needed = is_last_writer || database::mounts(old).any(|of_database| of_database == mount);
             let unmounted = match successor {
                 Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
+                None if volumes.contains(name) => {
+                    ("no volume, since its volume moves to another path".to_owned(), is_needed)
+                }
                 None => ("no volume".to_owned(), is_needed),
             };
             self.part(&format!("{path} of {service}"), name, &place, [&before, &after], unmounted);
@@ -230,6 +233,16 @@ impl Check<'_, '_> {
         Ok(survey.written().chain(seeded_data).any(|path| is_in(path, part)))
     }
 
+    /// Whether `copy` was made from `source` while a writer ran, or before the service last ran.
+    fn is_stale_copy(&self, copy: &str, source: &str) -> bool {
+        let view = self.request.view;
+        let origin = view.get::<Volume>(copy).and_then(|volume| volume.status.copy_of.as_ref());
+        let Some(origin) = origin.filter(|origin| origin.volume == source) else { return false };
+        let service = view.service_named(&self.spec.name);
+        let mut tasks = service.into_iter().flat_map(|service| view.tasks_of_service(&service.id));
+        origin.whole_at.is_none_or(|at| tasks.any(|task| task.ran_since.is_some_and(|since| since > at)))
+    }
+
     /// Notes that `subject` loses the data `name`, which is in `place`. `unmounted` says what it gets if
     /// nothing is mounted there afterwards, and whether that needs consent.
     fn part(
@@ -246,6 +259,9 @@ impl Check<'_, '_> {
             Backing::Volume { name: new, .. } if !exists(view, new) => (format!("the new, empty volume {new}"), true),
             Backing::Volume { name: new, .. } if self.swarm.has_had(self.spec, new) => {
                 (format!("other data, in the volume {new}"), true)
+            }
+            Backing::Volume { name: new, .. } if self.is_stale_copy(new, name) => {
+                (format!("the volume {new}, a copy that lacks the later writes"), true)
             }
             // Somebody has filled it for this purpose.
             Backing::Volume { name: new, .. } => (describe(view, new), false),
@@ -265,13 +281,14 @@ impl Check<'_, '_> {
             self.findings.effects.push(format!("{subject} gets {gets}. Its data stays in {place}."));
             return;
         };
-        let outcome = if self.starts_anew { "nothing was created" } else { self.findings.outcome(self.spec) };
+        let outcome = self.findings.outcome(self.spec);
         let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
         if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)
             && is_same_part(part, new_part)
-            && !exists(view, new)
+            && (!exists(view, new) || self.is_stale_copy(new, name))
         {
-            text += &format!("\nTo take the data along, stop its writers and run: skep volume copy {name} {new}");
+            let flag = if exists(view, new) { format!(" --give-up {new}") } else { String::new() };
+            text += &format!("\nTo take the data along, stop its writers and run: skep volume copy {name} {new}{flag}");
         }
         if let Backing::HostFolder(folder) = before {
             text += &format!("\nTo keep the data, mount {folder} by that absolute path.");

@@ -48,9 +48,11 @@ pub(super) fn check_unset(wish: &StackWish, findings: &mut Findings<'_>) -> bool
     if !lost.is_empty() {
         let names = Vec::from_iter(lost.iter().map(|(name, origin)| format!("{name} (from {origin})"))).join(", ");
         let flags = Vec::from_iter(lost.iter().map(|(name, _)| format!("--give-up {name}"))).join(" ");
+        let values = Vec::from_iter(lost.iter().map(|(name, _)| format!("{name}=VALUE"))).join(" ");
+        let values = if lost.iter().all(|(_, origin)| *origin == ".env") { "--from .env" } else { &values };
         findings.refusals.push(format!(
             "nothing was deployed, because the services would lose variables that the last deploy had: {names}.\nBring \
-             them along, or let the stack keep them for every clone: skep env set -p {} --from .env\nTo go on with \
+             them along, or let the stack keep them for every clone: skep env set -p {} {values}\nTo go on with \
              their defaults or empty, add: {flags}",
             wish.name
         ));

@@ -23,6 +23,12 @@ fn listed(labels: &Labels) -> impl Iterator<Item = &str> {
     labels.get(LABEL).into_iter().flat_map(|names| names.split(','))
 }
 
+/// Returns the volume's former names that no other data has taken. Its earlier snapshots are stored under them.
+pub fn former_names<'a>(view: &'a View, name: &str) -> Vec<&'a str> {
+    let names = view.get::<Volume>(name).into_iter().flat_map(|volume| listed(&volume.spec.labels));
+    names.filter(|former| home_of(view, former).is_none()).collect()
+}
+
 /// Adds the present and former names of `old` to the labels of the volume `name`.
 pub(super) fn inherit(labels: &mut Labels, old: &Stored<'_, Volume>, name: &str) {
     let names = [old.name].into_iter().chain(listed(&old.spec.labels)).chain(listed(labels));

@@ -52,7 +52,12 @@ impl Histories {
                 } else {
                     None
                 };
-                (history.last_good, history.failure, history.needs_upkeep) = (Some(snapshot.clone()), None, true);
+                let mut snapshot = snapshot.clone();
+                // The target does not store the release, so the host reports none.
+                if let Job::Save { details, .. } = job {
+                    snapshot.details.release.clone_from(&details.release);
+                }
+                (history.last_good, history.failure, history.needs_upkeep) = (Some(snapshot), None, true);
             }
             (Job::Upkeep { trial, .. }, _) => {
                 let history = self.edit(name);

@@ -13,6 +13,7 @@ mod histories;
 mod loaders;
 mod progress;
 mod recovery;
+mod releases;
 mod restore;
 mod run;
 mod save;
@@ -23,7 +24,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::backup::{
-    BackupHistory, BackupRun, BackupTarget, IMAGES, Job, Part, SWARM_STATE, Stage, TargetSlot, Work,
+    BackupHistory, BackupRun, BackupTarget, IMAGES, Job, MAX_VOLUMES_PER_RUN, Part, SWARM_STATE, Stage, TargetSlot,
+    Work,
 };
 use skep_model::resource::ONLY;
 use skep_model::stack::{Phase, Rollout, Stack};
@@ -121,12 +123,16 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
         parts().flat_map(|(name, part)| [name.as_str(), restore::lock_of(view, name, part.job.repository(name))]);
     let mut taken: BTreeSet<String> = names.map(str::to_owned).collect();
     for run in runs.iter_mut().filter(|run| run.status.stage == Stage::Waiting) {
-        let needed = needed_by(scene, &run.spec.work);
+        // A deploy waits for no volume of another stack.
+        let is_for_deploy = run.spec.is_extra && run.spec.is_requested;
+        let is_backup = matches!(run.spec.work, Work::Backup(_));
+        let outdated = if is_backup { releases::outdated(scene) } else { BTreeSet::new() };
+        let needed = needed_by(scene, &run.spec.work, Some(&outdated).filter(|_| !is_for_deploy));
         // A backup of volumes saves the state too, unless another is doing so. A user gets that of the request.
         let needs_state = !is_saving_state || run.spec.is_requested;
-        let awaits_state = matches!(run.spec.work, Work::Backup(_)) && needs_state && taken.contains(SWARM_STATE);
-        // A deploy does without the state, whose upkeep may be testing every image.
-        let skips_state = awaits_state && run.spec.is_extra && run.spec.is_requested;
+        let awaits_state = is_backup && needs_state && taken.contains(SWARM_STATE);
+        // A deploy does without the state, whose upkeep may be testing every image, or which needs further volumes.
+        let skips_state = is_for_deploy && (awaits_state || !outdated.is_subset(&needed));
         let is_free = needed.is_disjoint(&taken) && !of_other_target.iter().any(|other| yields_to(run, &needed, other));
         if run.spec.is_cancelled {
             progress::fail_all(scene, run, progress::CANCELLED);
@@ -145,9 +151,13 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
 }
 
 /// Names of the volumes and repositories that no other run may use meanwhile.
-fn needed_by(scene: &Scene<'_>, work: &Work) -> BTreeSet<String> {
+fn needed_by(scene: &Scene<'_>, work: &Work, outdated: Option<&BTreeSet<String>>) -> BTreeSet<String> {
     match work {
-        Work::Backup(names) => save::with_companions(scene, names),
+        Work::Backup(names) => {
+            let room = MAX_VOLUMES_PER_RUN.saturating_sub(names.len());
+            let wanted = names.iter().chain(outdated.into_iter().flatten().take(room));
+            save::with_companions(scene, &wanted.cloned().collect())
+        }
         Work::Restore { volumes, .. } => volumes
             .iter()
             .flat_map(|(name, source)| [name, restore::lock_of(scene.view, name, &source.from)])

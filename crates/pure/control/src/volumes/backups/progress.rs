@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_model::backup::{Job, JobResult, JobState, Part, Stage, Work};
 use skep_model::node::NodeState;
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::restore;
 use super::run::{HOST_AWAITED, Run, Scene};
@@ -113,6 +113,11 @@ fn succeed(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: &Part, result
         );
     }
     scene.histories.note_success(name, &part.job, result, scene.plan.now());
+    // The consent counts only once a whole snapshot exists.
+    if run.spec.accepts_smaller && run.spec.work.volumes().contains(name) && scene.view.format() >= Format::FOURTH {
+        let history = scene.histories.edit(name);
+        history.gives_up_broken = history.upkeep_failure.is_some();
+    }
     run.status.parts.remove(name);
     run.status.results.insert(name.to_owned(), result.clone());
 }

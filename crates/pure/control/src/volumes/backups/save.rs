@@ -12,8 +12,8 @@ use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::{NodeId, ServiceId};
 
-use super::progress;
 use super::run::{Run, Scene};
+use super::{progress, releases};
 use crate::volumes::policies::{self, stack_of};
 
 /// Names of volumes, by their stack.
@@ -117,6 +117,7 @@ fn volume_part(
         labels,
         stack_volumes: stack.as_ref().and_then(|stack| wanted.get(stack)).cloned().unwrap_or_default(),
         revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
+        release: releases::release_of(scene, name),
         stack,
         companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
         is_extra: is_new_format && (run.spec.is_extra || !is_named),
@@ -132,7 +133,7 @@ fn volume_part(
         |service: &ServiceId| scene.view.tasks_of_service(service).all(|task| task.status.state != TaskState::Running);
     let method = match policies::method(scene.uses, name) {
         // The deploy may be the one that mends the database.
-        Method::Hook { ref service, .. } if run.spec.is_extra && is_down(service) => {
+        Method::Hook { ref service, .. } if details.is_extra && is_down(service) => {
             Method::Paused { max_pause: DEFAULT_MAX_PAUSE }
         }
         method => method,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
 use skep_model::stack::{DataStep, Revision, Stack};
-use skep_store::View;
 
 use super::run::{Run, Scene};
 use crate::volumes::policies::{self, stack_of};
@@ -71,13 +70,8 @@ fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         let revision = view.revision(stack.name, stack.spec.wanted);
         let release = view.get::<ReleaseBackup>(&Revision::key(stack.name, stack.spec.wanted));
         let mut names = BTreeSet::from_iter(release.iter().flat_map(|it| it.spec.snapshots.keys().cloned()));
-        match revision.map(|revision| (revision, &revision.data_step)) {
-            Some((_, DataStep::Restore(volumes))) => names.extend(volumes.keys().cloned()),
-            // `--no-backup` spares the wait. The old data would still not fit the new release.
-            Some((revision, DataStep::Skip)) if has_changed_data(view, revision) => {
-                names.extend(super::protected_volumes(view, stack.name));
-            }
-            Some(_) | None => {}
+        if let Some(DataStep::Restore(volumes)) = revision.map(|revision| &revision.data_step) {
+            names.extend(volumes.keys().cloned());
         }
         names.retain(|name| scene.records.get(name).is_some_and(|volume| volume.home().is_some()));
         names.insert(SWARM_STATE.to_owned());
@@ -89,11 +83,6 @@ fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
             runs.push(run);
         }
     }
-}
-
-fn has_changed_data(view: &View, revision: &Revision) -> bool {
-    let earlier = view.good_revisions(&revision.stack).into_iter().rfind(|good| good.number < revision.number);
-    revision.content.data_changer(|name| Some(&earlier?.content.services.get(name)?.spec)).is_some()
 }
 
 /// Whether data that has replaced the earlier one can be saved. A dump needs a server that has started.

@@ -44,6 +44,7 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     let owner = scene.view.lineage().owner;
     let history = scene.histories.edit(name);
     history.needs_upkeep = false;
+    let gives_up_broken = std::mem::take(&mut history.gives_up_broken);
     let Some(last_good) = history.last_good.as_ref().filter(|last| last.details.swarm == owner) else {
         run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
         return;
@@ -53,7 +54,7 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     let proven = recent_trial.filter(|_| history.upkeep_failure.is_none()).map(|trial| trial.snapshot.clone());
     let trial = proven.is_none().then(|| last_good.id.clone());
     let keep = proven.into_iter().chain([last_good.id.clone()]).chain(awaited(scene.view, name)).collect();
-    let job = Job::Upkeep { trial, retention, keep, owner: last_good.details.owner() };
+    let job = Job::Upkeep { trial, retention, keep, owner: last_good.details.owner(), gives_up_broken };
     run.status.parts.insert(name.to_owned(), Part { node, job, has_begun: false });
 }
 

@@ -10,7 +10,7 @@ use skep_model::node::ManagerInfo;
 use skep_model::resource::{ONLY, Resource};
 use skep_model::service::ServiceSpec;
 use skep_model::{STACK_LABEL, Timestamp};
-use skep_store::Change;
+use skep_store::{Batch, Change, Format};
 
 use super::{DAY, SECOND, constrain, label, mount, swarm};
 use crate::automation::images::{Step, backing_up};
@@ -379,4 +379,36 @@ fn a_requested_backup_saves_the_state_of_its_own_time() {
     world.back_up("run", "data");
     world.save(SWARM_STATE);
     assert!(world.run("run").parts.contains_key(SWARM_STATE));
+}
+
+#[test]
+fn the_state_is_not_saved_without_a_volume_whose_stack_has_a_new_release() {
+    let mut world = swarm_with_target(2);
+    world.try_apply(Batch::new(world.now, vec![Change::Migrate]).needing(Format::FOURTH)).unwrap();
+    world.database("db", "data", |spec| label(spec, STACK_LABEL, "shop"));
+    let web = world.create("web", |spec| label(spec, STACK_LABEL, "shop"));
+    let other = world.create("blog", |spec| label(spec, STACK_LABEL, "blog"));
+    world.back_up("first", "data");
+    world.save_all(&["data"]);
+    world.tidy("data");
+    let mut runs = 0;
+    let mut takes_data_along = |world: &mut World| {
+        runs += 1;
+        world.back_up(&format!("state{runs}"), SWARM_STATE);
+        let is_saved = world.job("data").is_some();
+        let names: &[&str] = if is_saved { &["data", SWARM_STATE] } else { &[SWARM_STATE] };
+        names.iter().for_each(|name| world.save(name));
+        names.iter().for_each(|name| world.tidy(name));
+        is_saved
+    };
+    world.update(&other, |spec| spec.task.container.image = "blog:2".into());
+    world.update(&web, |spec| crate::tests::replicas(spec, 2));
+    assert!(!takes_data_along(&mut world));
+    world.update(&web, |spec| spec.task.container.image = "web:2".into());
+    assert!(takes_data_along(&mut world));
+    assert!(!takes_data_along(&mut world));
+    let migration = world.create("migrate", |spec| label(spec, STACK_LABEL, "shop"));
+    assert!(!takes_data_along(&mut world), "it has the image of db, and still runs");
+    world.exit(&world.running(&migration)[0].id, 0);
+    assert!(takes_data_along(&mut world));
 }
