@@ -75,6 +75,15 @@ pub struct VolumeStatus {
     /// Present if `skep volume copy` has given it its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<CopyOf>,
+    /// The last home that went down and has not returned as the home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_home: Option<LostHome>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostHome {
+    pub epoch: u64,
+    pub down_since: Timestamp,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,7 +261,14 @@ impl VolumeStatus {
     pub fn forget(&mut self) {
         self.replication.end();
         let replication = std::mem::take(&mut self.replication);
-        *self = Self { home: Home::Forgotten, last_epoch: self.last_epoch, replication, ..Self::default() };
+        let (last_epoch, lost_home) = (self.last_epoch, self.lost_home);
+        *self = Self { home: Home::Forgotten, last_epoch, lost_home, replication, ..Self::default() };
+    }
+
+    /// Returns the time until which a copy was the data. A host that was down sets its copy aside only when it returns.
+    pub fn in_use_until(&self, copy: &SetAsideCopy) -> Timestamp {
+        let lost = self.lost_home.filter(|lost| copy.marker.as_ref().is_some_and(|marker| marker.epoch == lost.epoch));
+        lost.map_or(copy.since, |lost| lost.down_since.min(copy.since))
     }
 
     /// Returns the home's copy and the standby's, to be kept for a day when a command replaces or gives up the data.

@@ -131,8 +131,8 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
     }
 }
 
-fn state_row(EarlierState { id, kind, moment, place, .. }: EarlierState) -> StateRow {
-    StateRow { id, kind: kind.noun().to_owned(), moment: time(Some(moment)), place }
+fn state_row(EarlierState { id, kind, moment, place, bytes, .. }: EarlierState) -> StateRow {
+    StateRow { id, kind: kind.noun().to_owned(), moment: time(Some(moment)), place, bytes }
 }
 
 /// Whether the volume's data was given up or removed.

@@ -217,6 +217,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("VolumeStatus.copy_of", Needs::of_managers(Format::FOURTH)),
         ("VolumeStatus.evicted_from", Needs::of_managers(Format::THIRD)),
         ("VolumeStatus.is_provisional", Needs::of_managers(Format::THIRD)),
+        ("VolumeStatus.lost_home", Needs::of_managers(Format::FOURTH)),
         ("VolumeStatus.replication", Needs::of_managers(Format::THIRD)),
         ("Work::RestoreImages", Needs::of_managers(Format::THIRD)),
         ("Work::RestorePath", Needs::of_all(Format::THIRD)),

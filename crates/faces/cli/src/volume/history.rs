@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use skep_api::backup::SnapshotList;
 use skep_model::overview::{SnapshotRow, StateRow, VolumeRow};
+use skep_model::size::format_bytes;
 use skep_model::text::plain;
 
 use super::backups::Which;
@@ -33,7 +34,8 @@ pub(super) async fn all_states(api: &Api, volume: VolumeRow) -> Vec<StateRow> {
             earlier_states.retain(|known| known.id != id);
             let remarks = remarks(&name, &snapshot).join(", ");
             let place = if remarks.is_empty() { place.to_owned() } else { format!("{place} ({remarks})") };
-            earlier_states.push(StateRow { id, kind: SNAPSHOT.to_owned(), moment: snapshot.moment, place });
+            let (kind, bytes) = (SNAPSHOT.to_owned(), Some(snapshot.bytes));
+            earlier_states.push(StateRow { id, kind, moment: snapshot.moment, place, bytes });
         }
     }
     earlier_states.sort_by_key(|state| std::cmp::Reverse(state.moment.parse::<jiff::Timestamp>().ok()));
@@ -48,13 +50,14 @@ fn remarks(name: &str, snapshot: &SnapshotRow) -> Vec<String> {
 }
 
 pub(super) async fn print(api: &Api, name: &str, list: List) -> anyhow::Result<()> {
-    let row = |StateRow { id, kind, moment, place }| -> Value {
+    let row = |StateRow { id, kind, moment, place, bytes }| -> Value {
+        let size = bytes.map_or_else(|| "-".to_owned(), format_bytes);
         let (time, age) = (format!("{:.19} UTC", moment.replace('T', " ")), relative(&moment));
-        json!({ "ID": id, "Kind": kind, "Time": time, "Age": age, "Place": place, "Moment": moment })
+        json!({ "ID": id, "Kind": kind, "Time": time, "Age": age, "Size": size, "Place": place, "Moment": moment })
     };
     let states = all_states(api, api.get(&path(name)).await?).await;
     let is_empty = states.is_empty();
-    list.print_values(&["ID", "Kind", "Time", "Age", "Place"], states.into_iter().map(row).collect())?;
+    list.print_values(&["ID", "Kind", "Time", "Age", "Size", "Place"], states.into_iter().map(row).collect())?;
     if list.is_for_people() && !is_empty {
         eprintln!("\n`skep volume undo {name} ID` goes back to one.");
     }

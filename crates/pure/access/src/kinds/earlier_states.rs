@@ -27,6 +27,7 @@ pub struct EarlierState {
     pub moment: Timestamp,
     /// A node's hostname, or the name of a target.
     pub place: String,
+    pub bytes: Option<u64>,
     /// False if its node is down.
     pub is_within_reach: bool,
 }
@@ -56,6 +57,7 @@ impl EarlierState {
             kind: StateKind::Snapshot(slot),
             moment: snapshot.moment,
             place: if slot.is_first() { "the backup target" } else { "the second target" }.to_owned(),
+            bytes: Some(snapshot.bytes),
             is_within_reach: true,
         }
     }
@@ -77,9 +79,9 @@ pub fn earlier_states(view: &View, name: &str) -> Vec<EarlierState> {
     let mut states = Vec::new();
     for node in view.nodes().map(|node| &node.id) {
         let Some(report) = view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec) else { continue };
-        let on_node = |id: &str, kind, moment| {
+        let on_node = |id: &str, kind, moment, bytes| {
             let (place, is_within_reach) = (hostname(view, node), is_up(view, node));
-            EarlierState { id: id.to_owned(), kind, moment, place, is_within_reach }
+            EarlierState { id: id.to_owned(), kind, moment, place, bytes, is_within_reach }
         };
         for (key, copy) in report.set_aside_of(name) {
             let mut spent = volume.iter().flat_map(|volume| &volume.status.spent);
@@ -87,14 +89,15 @@ pub fn earlier_states(view: &View, name: &str) -> Vec<EarlierState> {
             // The files of a transfer that has failed have never been the data.
             let is_abandoned = spent.is_none() && copy.marker.as_ref().is_some_and(Marker::is_staged);
             if !is_abandoned && spent.is_none_or(|spent| spent.kept_until.is_some()) {
-                states.push(on_node(key, StateKind::Copy, copy.since));
+                let moment = volume.as_ref().map_or(copy.since, |volume| volume.status.in_use_until(copy));
+                states.push(on_node(key, StateKind::Copy, moment, copy.bytes));
             }
         }
         let standby = volume.as_ref().and_then(|volume| {
             let standby = volume.status.standby.as_ref().filter(|standby| standby.node == *node)?;
             report.standby(name, &volume.spec.marker(standby.epoch))?.moment
         });
-        states.extend(standby.map(|moment| on_node(STANDBY, StateKind::Standby, moment)));
+        states.extend(standby.map(|moment| on_node(STANDBY, StateKind::Standby, moment, None)));
     }
     for slot in TargetSlot::BOTH {
         let last_good = view.backup_history(slot, name).and_then(|history| history.last_good.as_ref());
@@ -102,6 +105,15 @@ pub fn earlier_states(view: &View, name: &str) -> Vec<EarlierState> {
     }
     states.sort_by_key(|state| std::cmp::Reverse(state.moment));
     states
+}
+
+/// Returns a sentence on the newest copy. After a removal by mistake, the newest snapshot may be of an empty volume.
+pub(crate) fn name_older_copy(view: &View, name: &str, chosen: Timestamp, now: Timestamp) -> Option<String> {
+    let copy = earlier_states(view, name).into_iter().find(|state| state.kind == StateKind::Copy)?;
+    let (id, place, age) = (&copy.id, &copy.place, in_words(now.since(copy.moment)));
+    (copy.moment <= chosen).then(|| {
+        format!("{place} also keeps the data that {name} had until {age} ago: `skep volume undo {name} {id}` takes it.")
+    })
 }
 
 /// The state that a command is about to make the volume's data.

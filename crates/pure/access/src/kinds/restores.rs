@@ -74,6 +74,8 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
         let is_named = !wish.snapshot.is_empty();
         let choice =
             earlier_states::Choice { volume: name, id: snapshot.short_id(), moment: snapshot.moment, is_named };
+        let older = earlier_states::name_older_copy(view, name, snapshot.moment, request.facts.now);
+        notes.extend(older.filter(|_| !is_named));
         notes.extend(earlier_states::name_newer(view, &choice, listed, request.facts.now).map_err(refuse)?);
     }
     let consequences = consequences(view, &volumes, node.as_ref(), request.facts.now);

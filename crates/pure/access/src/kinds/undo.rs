@@ -70,7 +70,7 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     check_is_at_rest(view, &volume).map_err(refuse)?;
     let mut copies = kept_copies(view, &volume, key, now);
     copies.retain(|kept| key.is_some() || !kept.is_abandoned(&volume));
-    copies.sort_by_key(|kept| kept.copy.since);
+    copies.sort_by_key(|kept| volume.status.in_use_until(&kept.copy));
     if key.is_none() {
         let superseded = Vec::from_iter(copies.extract_if(.., |kept| kept.is_superseded(&volume)));
         if let (None, Some(older)) = (copies.last(), superseded.last()) {
@@ -90,7 +90,8 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     if report.volumes.get(name).is_some_and(|present| present.is_homeless) {
         return Err(refuse(format!("{host} has another kind of volume with this name; remove that first")));
     }
-    let choice = Choice { volume: name, id: &kept.key, moment: kept.copy.since, is_named: key.is_some() };
+    let moment = volume.status.in_use_until(&kept.copy);
+    let choice = Choice { volume: name, id: &kept.key, moment, is_named: key.is_some() };
     let newer = name_newer(view, &choice, None, now).map_err(refuse)?;
     if key.is_none() && kept.is_source_of_move(&volume) {
         let keeping = if is_at_home(view, &volume) {
@@ -115,6 +116,9 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
 
     let mut status = with_data_spent(view, &volume, now);
     let mut consequences = vec![format!("The volume {name} goes on with {taken}.")];
+    if moment < kept.copy.since {
+        consequences.push(format!("It has the data of {}, when {host} went down.", moment.whole_seconds()));
+    }
     consequences.extend(newer);
     status.spent.retain(|spent| !kept.is(spent));
     if let Some(node) = volume.status.home.node() {

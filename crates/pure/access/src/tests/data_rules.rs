@@ -179,6 +179,40 @@ fn a_mount_goes_without_consent_only_if_another_service_still_writes_to_its_data
 }
 
 #[test]
+fn a_volume_moves_to_another_path_only_with_a_changed_program_or_back() {
+    let app = service("shop_app", APP, "shop_data");
+    let mut swarm = Swarm::running(std::slice::from_ref(&app));
+    let moved = edited(app.clone(), |spec| spec.task.container.mounts[0].target = "/date".into());
+    swarm.refuses_file(std::slice::from_ref(&moved), "its volume moves to another path");
+    swarm.plan(&deploying(file(&[with_variable(moved.clone(), "FOLDER=/date")])));
+    swarm.roll_out(ADMIN, &giving_up(file(&[moved]), "shop_data"));
+    swarm.plan(&deploying(file(&[app])));
+}
+
+#[test]
+fn a_volume_that_takes_the_place_of_another_takes_its_standby() {
+    let mut swarm = Swarm::running(&[service("shop_app", APP, "shop_data")]);
+    let policy = Protection { standby: Some(std::time::Duration::from_secs(5)), ..Protection::default() };
+    swarm.change(swarm.view().protect("shop_data", policy.clone()));
+    let onto_new = giving_up(file(&[service("shop_app", APP, "shop_good")]), "shop_data");
+    assert!(swarm.plan(&onto_new).contains("Compared with shop_data, shop_good loses its standby"));
+    swarm.settle("shop_good", "shop");
+    swarm.start(&[service("shop_app", APP, "shop_good")]);
+    assert_eq!(swarm.view().protection("shop_good"), Some(&policy));
+}
+
+#[test]
+fn dockers_update_warns_of_a_value_that_falls_back_to_the_files_default() {
+    let app = |path: &str| with_variable(service("shop_app", APP, ""), &format!("DATABASE=sqlite:{path}"));
+    let mut swarm = Swarm::running(&[app("/data/real.db")]);
+    let mut wish = file(&[app("/data/live.db")]);
+    wish.source.files.insert("compose.yaml".into(), "DATABASE: sqlite:${DB:-/data/app.db}".into());
+    swarm.roll_out(ADMIN, &deploying(wish));
+    let warnings = swarm.deploy(ADMIN, app("/data/app.db")).unwrap().reply.warnings.join(" ");
+    assert!(warnings.contains("DATABASE of shop_app now has the default of ${DB}"), "{warnings}");
+}
+
+#[test]
 fn a_rollback_keeps_the_backups_and_an_old_clone_does_not_end_them() {
     let app = |schedule| with_label(service("shop_app", APP, "shop_data"), "skep.backup", schedule);
     let mut swarm = Swarm::running(&[app("off")]);

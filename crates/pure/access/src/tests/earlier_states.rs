@@ -66,3 +66,10 @@ fn a_restore_of_data_that_is_in_use_only_mentions_the_newer_standby() {
     let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
     assert!(told.contains("has a NEWER state: a standby"), "{told}");
 }
+
+#[test]
+fn a_restore_of_the_newest_snapshot_mentions_the_data_that_was_replaced_before_it() {
+    let mut swarm = with_states([1, 1, 3]);
+    let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
+    assert!(told.contains(&format!("`skep volume undo {DATA} kept` takes it")), "{told}");
+}

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::volume::{Home, HostVolumes, Origin, SPENT_KEPT, SpentCopy, Volume};
-use skep_store::View;
+use skep_model::node::NodeState;
+use skep_model::volume::{Home, HostVolumes, LostHome, Origin, SPENT_KEPT, SpentCopy, Volume};
+use skep_store::{Format, View};
 
 use super::backups::is_being_restored;
 use super::markers::follow_marker;
@@ -23,10 +24,22 @@ pub(super) fn follow_reports(view: &View, record: &mut Record, now: Timestamp) {
         record.status.spent.iter_mut().for_each(|copy| copy.keep_a_day_longer(now));
     }
     follow_marker(view, record);
+    note_lost_home(view, record);
     make_way_for_homeless(view, record);
     if record.home().is_none() {
         (record.spec.move_to, record.status.moving, record.status.failure) = (None, None, None);
         (record.status.standby, record.status.lacks_standby, record.status.failover) = (None, None, None);
+    }
+}
+
+/// Dates the copy that a home which is down will set aside, if the volume gets other data meanwhile.
+fn note_lost_home(view: &View, record: &mut Record) {
+    let Home::Node { node, epoch, origin: None } = &record.status.home else { return };
+    let Some(node) = view.node(node).filter(|_| view.format() >= Format::FOURTH) else { return };
+    if node.status.state == NodeState::Down {
+        record.status.lost_home = Some(LostHome { epoch: *epoch, down_since: node.status.since });
+    } else {
+        record.status.lost_home.take_if(|lost| lost.epoch == *epoch);
     }
 }
 

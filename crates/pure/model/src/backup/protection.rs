@@ -71,6 +71,19 @@ impl Protection {
         Self { off: self.off.map(|_| Off::UntilUsed), folder: None, ..self.clone() }
     }
 
+    /// This policy, with that of the data's earlier volume wherever it has no value of its own.
+    #[must_use]
+    pub fn inheriting(&self, earlier: &Self) -> Self {
+        let with_standby = if self.standby.is_some() { self } else { earlier };
+        Self {
+            schedule: self.schedule.clone().or_else(|| earlier.schedule.clone()),
+            retention: self.retention.or(earlier.retention),
+            standby: with_standby.standby,
+            promote_within: with_standby.promote_within,
+            ..self.clone()
+        }
+    }
+
     /// Puts the schedule and the retention into the labels of a snapshot, so that they return with the data.
     pub fn write_into(&self, labels: &mut Labels) {
         let schedule = self.schedule.as_ref().map(Schedule::to_string);

@@ -181,6 +181,8 @@ pub struct StateRow {
     pub moment: String,
     /// A node's hostname, or the name of a target.
     pub place: String,
+    /// Null if it was not measured.
+    pub bytes: Option<u64>,
 }
 
 impl CopyRow {

@@ -87,10 +87,12 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Deployed => (DEPLOYED, Vec::new()),
         Outcome::TakenBack { migrations, .. } => {
             let note = |service| format!("{service} has run, and its changes to the data stay.");
-            let has_backup = !migrations.is_empty() && view.get::<ReleaseBackup>(kept.name).is_some();
+            let has_backup = view.get::<ReleaseBackup>(kept.name).is_some();
             let good = view.last_good(&kept.spec.stack).filter(|good| has_backup && good.number < number);
-            let way_back =
-                good.map(|it| format!("`skep stack rollback {} {} --with-data` undoes them.", it.stack, it.number));
+            // Many programs migrate by themselves.
+            let doubt = if migrations.is_empty() { "If the release has made changes to the data, " } else { "" };
+            let way_back = good
+                .map(|it| format!("{doubt}`skep stack rollback {} {} --with-data` undoes them.", it.stack, it.number));
             (ROLLED_BACK, migrations.iter().map(note).chain(way_back).collect())
         }
         Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),

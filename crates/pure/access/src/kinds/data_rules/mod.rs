@@ -21,6 +21,8 @@ mod readers;
 mod variables;
 mod writers;
 
+use std::collections::BTreeMap;
+
 pub(super) use self::backing::{is_same_part, subpath};
 use self::comparison::Comparison;
 use self::findings::Findings;
@@ -47,11 +49,13 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
         }
         _ => false,
     };
+    let mut inherited = BTreeMap::new();
     for spec in comparison.changed() {
         writers::check(request, &comparison, spec, &mut findings);
         owners::check(&comparison, spec, &mut findings);
         readers::check(request, &comparison, spec, &mut findings)?;
         protection::check(request, &comparison, spec, &mut findings);
+        inherited.extend(protection::hand_over(request, &comparison, spec, &mut findings));
         // The lost variables are the cause of the empty passwords, and one consent is enough.
         if !loses_variables {
             variables::check_passwords(&comparison, spec, &mut findings);
@@ -62,6 +66,8 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
         new_volumes::name(&comparison, revision, &admitted.reply.data, &mut findings);
     }
     let effects = findings.into_effects(!admitted.reply.is_partial);
+    let policies = inherited.into_iter().map(|(volume, policy)| request.view.protect(&volume, policy));
+    admitted.batch.changes.extend(policies.filter(|_| !admitted.reply.is_partial));
     match intent {
         Intent::Deploy(_) | Intent::RollBackStack(_) => _ = admitted.reply.data.changes.splice(0..0, effects),
         _ => admitted.reply.warnings.extend(effects),

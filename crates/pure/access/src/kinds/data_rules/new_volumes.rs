@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::STACK_LABEL;
+use skep_model::service::ServiceSpec;
 use skep_model::stack::plan::DataPlan;
 use skep_model::stack::{Content, Revision};
 use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::volume::writers::Program;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
@@ -149,10 +151,14 @@ impl Start {
     }
 }
 
-/// Whether another stack is gone, or has only services that the new one has, too.
+/// Whether another stack is gone, or has only services that the new one has, with the same programs.
 fn may_be_same_project(view: &View, other: &str, stack: &str, content: &Content) -> bool {
+    let program = |spec: &ServiceSpec| Program::new(&spec.task.container.image, &[], &[]).image;
     view.services_of(other).all(|service| {
         let key = service.spec.name.strip_prefix(other);
-        key.is_some_and(|key| content.services.contains_key(&format!("{stack}{key}")))
+        let Some(twin) = key.and_then(|key| content.services.get(&format!("{stack}{key}"))) else { return false };
+        let (old, new) = (program(&service.spec), program(&twin.spec));
+        // A built image has the stack's name in its own.
+        old == new || old.replace(other, stack) == new
     })
 }

@@ -1,10 +1,15 @@
 //! The check of backup policies finds a write that weakens one. A new label is its user's word. A return to labels
 //! that the service had earlier is more often the side effect of a rollback or of an old clone.
 
+use std::collections::BTreeMap;
+
 use skep_model::backup::policy::{KEEP_LABEL, PROMOTE_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
-use skep_model::backup::{Policy, TargetSlot};
+use skep_model::backup::{Policy, Protection, TargetSlot};
 use skep_model::service::{Service, ServiceSpec};
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::HomedMount;
 use skep_model::{Labels, ServiceId};
+use skep_store::View;
 
 use super::comparison::Comparison;
 use super::findings::Findings;
@@ -18,8 +23,7 @@ pub(super) fn check(request: &Request<'_>, swarm: &Comparison<'_>, spec: &Servic
     }
     let is_return = swarm.past(spec).into_iter().any(|past| policy_labels(past) == labels);
     let target = view.backup_target(TargetSlot::First).map(|stored| stored.spec);
-    let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |service| service.id.clone());
-    for mount in written_mounts(view, &Service::new(id, spec.clone())) {
+    for mount in written_by(view, spec) {
         let (Some(before), Ok(policy)) = (view.protection(&mount.name), Policy::of_mount(spec, &mount)) else {
             continue;
         };
@@ -36,6 +40,43 @@ pub(super) fn check(request: &Request<'_>, swarm: &Comparison<'_>, spec: &Servic
             )),
         }
     }
+}
+
+fn written_by(view: &View, spec: &ServiceSpec) -> Vec<HomedMount> {
+    let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |service| service.id.clone());
+    written_mounts(view, &Service::new(id, spec.clone()))
+}
+
+/// Gives a volume that takes another's place in a service the protection of that one, and returns its policy. A volume
+/// that does not exist yet can hold none, so the reply says what it lacks.
+pub(super) fn hand_over(
+    request: &Request<'_>,
+    swarm: &Comparison<'_>,
+    spec: &ServiceSpec,
+    findings: &mut Findings<'_>,
+) -> BTreeMap<String, Protection> {
+    let (view, mut inherited) = (swarm.view, BTreeMap::new());
+    let Some(old) = swarm.earlier(spec).filter(|old| !old.task.mounts().eq(spec.task.mounts())) else {
+        return inherited;
+    };
+    let target = view.backup_target(TargetSlot::First).map(|stored| stored.spec);
+    let (earlier, present) = (written_by(view, old), written_by(view, spec));
+    let is_added = |mount: &&HomedMount| earlier.iter().all(|old| old.name != mount.name);
+    for mount in present.iter().filter(is_added) {
+        let Some(old) = earlier.iter().find(|old| old.target == mount.target).map(|old| &old.name) else { continue };
+        let (Some(before), Ok(labels)) = (view.protection(old), Policy::of_mount(spec, mount)) else { continue };
+        let (new, mut after) = (&mount.name, view.protection(&mount.name).cloned().unwrap_or_default());
+        let mut heir = after.inheriting(before);
+        [&mut after, &mut heir].into_iter().for_each(|policy| policy.follow(&labels));
+        let Some(loss) = before.loss_in(&after, target, request.facts.now) else { continue };
+        if view.get::<Volume>(new).is_some() && heir != after {
+            findings.effects.push(format!("{new} takes over the backup policy of {old}."));
+            inherited.insert(new.clone(), heir);
+        } else {
+            findings.effects.push(format!("Compared with {old}, {new} {loss}. `skep backup policy` changes that."));
+        }
+    }
+    inherited
 }
 
 /// Gives an earlier spec the live one's labels for schedules, retention and standbys. They belong to the data, which a

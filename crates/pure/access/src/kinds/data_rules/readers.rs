@@ -209,14 +209,25 @@ impl Check<'_, '_> {
             let is_needed = is_last_writer || database::mounts(old).any(|of_database| of_database == mount);
             let unmounted = match successor {
                 Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
-                None if volumes.contains(name) => {
-                    ("no volume, since its volume moves to another path".to_owned(), is_needed)
-                }
+                None if volumes.contains(name) => (
+                    "no volume, since its volume moves to another path, and files there end with their task".to_owned(),
+                    is_needed || (!self.has_other_writer(mount) && self.is_move_unannounced(old, new, name)),
+                ),
                 None => ("no volume".to_owned(), is_needed),
             };
             self.part(&format!("{path} of {service}"), name, &place, [&before, &after], unmounted);
         }
         Ok(())
+    }
+
+    /// Whether a volume gets a path that it has never had, while nothing else tells the program of it, as by a typo.
+    fn is_move_unannounced(&self, old: &ContainerSpec, new: &ContainerSpec, volume: &str) -> bool {
+        let has_path = |earlier: &Mount| {
+            earlier.source == volume && new.mounts.iter().any(|it| it.source == volume && it.target == earlier.target)
+        };
+        let is_same_program = *old == ContainerSpec { mounts: old.mounts.clone(), ..new.clone() };
+        let past = self.swarm.past(self.spec).into_iter().flat_map(|past| past.task.mounts());
+        is_same_program && !past.chain(&old.mounts).any(has_path)
     }
 
     /// Whether a part of a volume has more than the project's files. Without an answer it may.

@@ -6,7 +6,7 @@ use skep_model::service::ServiceSpec;
 use skep_model::stack::Origin;
 use skep_model::stack::wish::StackWish;
 
-use super::comparison::Comparison;
+use super::comparison::{Comparison, stack_of};
 use super::findings::Findings;
 
 /// `docker stack deploy` puts the variables in by itself, so the swarm sees only that a password has become empty.
@@ -16,6 +16,9 @@ pub(super) fn check_passwords(swarm: &Comparison<'_>, spec: &ServiceSpec, findin
     let Some(old) = swarm.earlier(spec).filter(|_| !is_named) else { return };
     let lines = |spec: &ServiceSpec| Vec::from_iter(spec.task.containers().flat_map(|it| it.env.clone()));
     let after = lines(spec);
+    if swarm.revision_of(spec).is_none() {
+        warn_of_defaults(swarm, spec, [&lines(old), &after], findings);
+    }
     for line in lines(old).iter().filter(|line| !after.contains(line)) {
         let Some((name, value)) = line.split_once('=') else { continue };
         let Some(password) = secret_in_variable(line) else {
@@ -35,6 +38,30 @@ pub(super) fn check_passwords(swarm: &Comparison<'_>, spec: &ServiceSpec, findin
                  did.\nTo empty it, {consent}",
                 findings.outcome(spec),
                 spec.name
+            ));
+        }
+    }
+}
+
+/// `docker stack deploy` reads no `.env`, so values fall back to the defaults in the files that `skep deploy` has sent.
+/// A user may also have typed such a value, so this only warns.
+fn warn_of_defaults(
+    swarm: &Comparison<'_>,
+    spec: &ServiceSpec,
+    [before, after]: [&[String]; 2],
+    findings: &mut Findings<'_>,
+) {
+    let Some(revision) = stack_of(spec).and_then(|stack| swarm.view.last_good(stack)) else { return };
+    let references = revision.source.files.values().flat_map(|text| text.split("${").skip(1));
+    let defaults = Vec::from_iter(references.filter_map(|text| text.split_once('}')?.0.split_once('-')));
+    for (name, value) in after.iter().filter_map(|line| line.split_once('=')) {
+        let Some(old) = before.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')) else { continue };
+        let is_new = |default: &str| value.contains(default) && !old.contains(default);
+        if let Some((variable, _)) = defaults.iter().find(|(_, default)| is_new(default)) {
+            findings.effects.push(format!(
+                "{name} of {} now has the default of ${{{}}}. `docker stack deploy` reads no .env; `skep deploy` does.",
+                spec.name,
+                variable.trim_end_matches(':')
             ));
         }
     }

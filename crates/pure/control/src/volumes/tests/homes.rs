@@ -1,7 +1,7 @@
 //! A task goes to its data, or waits for it.
 
 use skep_model::volume::mounts::SCOPE_LABEL;
-use skep_model::volume::{Home, Origin};
+use skep_model::volume::{Home, Origin, SetAsideCopy};
 
 use super::*;
 use crate::tests::replicas;
@@ -210,4 +210,27 @@ fn a_host_has_the_networks_of_a_task_that_is_held_back_for_its_volume() {
     }
     let told = crate::dispatch::assignments(world.view(), &node_id("n1"));
     assert!(told.tasks.is_empty() && told.networks.values().any(|network| network.spec.name == "back"));
+}
+
+#[test]
+fn the_copy_of_a_home_that_went_down_is_as_old_as_its_outage() {
+    let mut world = swarm(2);
+    let newest = Batch::new(world.now, vec![Change::Migrate]);
+    world.try_apply(newest.needing(Format::FOURTH)).unwrap();
+    world.database("db", "data", |_| ());
+    let home = world.home("data");
+    let marker = world.view().get::<Volume>("data").map(|it| it.spec.marker(it.status.last_epoch));
+    let copy_at = |since| SetAsideCopy { marker: marker.clone(), since, ..Default::default() };
+    world.kill(&home);
+    world.settle();
+    world.come_up(&home);
+    world.pass(DAY);
+    assert_eq!(world.status("data").in_use_until(&copy_at(world.now)), world.now);
+
+    world.kill(&home);
+    world.settle();
+    let outage = world.now;
+    world.command("data", |record| record.status.forget());
+    world.pass(DAY);
+    assert_eq!(world.status("data").in_use_until(&copy_at(world.now)), outage);
 }
