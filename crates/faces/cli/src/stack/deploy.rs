@@ -73,6 +73,9 @@ pub struct DeployFlags {
     /// Take no backup of the protected volumes before a migration or a new image, only afterwards
     #[arg(long)]
     no_backup: bool,
+    /// Ask no question, which is the default. A refusal names the consent that it needs
+    #[arg(short, long, hide = true)]
+    yes: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     basis: Option<String>,

@@ -3,6 +3,7 @@
 
 mod choose;
 pub(crate) mod recovery;
+mod renamed;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use self::choose::{Catalog, Choice};
+use self::renamed::Renamed;
 pub use self::source::why_not_loadable;
 pub(crate) use self::source::{in_place, isolated};
 use super::backup_target;
@@ -45,13 +47,11 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     check_wish(view, wish).map_err(refuse)?;
     let node = (!wish.node.is_empty()).then(|| view.find_node(&wish.node)).transpose()?.map(|node| node.id.clone());
     node.as_ref().map(|node| report_of(view, node)).transpose().map_err(refuse)?;
-    let catalog = catalog(request, wish)?;
-    let former = former_name_with_snapshot(view, &catalog, wish);
-    let Choice { snapshots, mut notes } = match former {
-        Some((name, former)) => catalog.of_former_name(name, former, &wish.snapshot),
-        None => choose(&catalog, wish),
-    }
-    .map_err(refuse)?;
+    let renamed = Renamed::of(view, wish, listings(request, wish)?);
+    let lineage = lineage(view, &renamed.listings, &wish.swarm).map_err(Denied::BadRequest)?;
+    let catalog = Catalog::new(&renamed.listings, lineage, request.facts.now);
+    ask_for_group_members(view, &catalog, wish)?;
+    let Choice { snapshots, mut notes } = choose(&catalog, wish).map_err(refuse)?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
     if !wish.plan.is_empty() && wish.plan != plan {
@@ -65,11 +65,11 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
         return Ok(admitted.warning([sentence]));
     }
     let mut volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
-    if let Some((_, former)) = former {
-        volumes.values_mut().for_each(|source| former.clone_into(&mut source.from));
+    for source in volumes.values_mut() {
+        renamed.repositories.get(&source.snapshot.id).into_iter().for_each(|former| source.from.clone_from(former));
     }
     volumes.keys().try_for_each(|name| check_restorable(view, name)).map_err(refuse)?;
-    let listed = request.facts.listings.as_deref().map(|listings| (wish.slot, listings));
+    let listed = Some((wish.slot, &renamed.listings[..]));
     for (name, Restoration { snapshot, .. }) in volumes.iter().filter(|_| wish.new_name.is_empty()) {
         let is_named = !wish.snapshot.is_empty();
         let choice =
@@ -83,18 +83,6 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
     let mut admitted = create_run(request, "volume.restore", list(sources), run(Work::Restore { volumes, node }))?;
     admitted.reply.plan = plan;
     Ok(admitted.warning(consequences).warning(notes))
-}
-
-/// Returns the volume and its name before a rename, if the wanted snapshot is of that time.
-fn former_name_with_snapshot<'a>(
-    view: &'a View,
-    catalog: &Catalog<'_>,
-    wish: &'a RestoreWish,
-) -> Option<(&'a str, &'a str)> {
-    let Selection::Volumes(names) = &wish.selection else { return None };
-    let name = names.first().filter(|name| wish.path.is_empty() && !catalog.has_snapshot(name, &wish.snapshot))?;
-    let former = former_names(view, name).into_iter().find(|former| catalog.has_snapshot(former, &wish.snapshot))?;
-    Some((name, former))
 }
 
 /// A stack gets the volumes that can be restored. `notes` gets a sentence on each of the others.
@@ -228,29 +216,29 @@ pub(super) fn check_restorable(view: &View, name: &str) -> std::result::Result<(
     Ok(())
 }
 
-/// Asks for the listings: of one volume and then of its group, or of all, since only snapshots know their stack.
-fn catalog<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<Catalog<'a>> {
-    let named = match &wish.selection {
-        Selection::Volumes(names) => {
-            let former = names.iter().flat_map(|name| former_names(request.view, name)).map(str::to_owned);
-            Vec::from_iter(names.iter().cloned().chain(former))
-        }
-        Selection::Stack(_) | Selection::All => Vec::new(),
-    };
-    let Some(listings) = &request.facts.listings else {
-        return Err(Denied::Lacks(Errand::ListSnapshots(wish.slot, named)));
-    };
-    let catalog = Catalog::new(
-        listings,
-        lineage(request.view, listings, &wish.swarm).map_err(Denied::BadRequest)?,
-        request.facts.now,
-    );
+/// Asks for the listings: of one volume, or of all, since only snapshots know their stack.
+fn listings<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<&'a [Listing]> {
+    request.facts.listings.as_deref().ok_or_else(|| {
+        let named = match &wish.selection {
+            Selection::Volumes(names) => with_former_names(request.view, names.iter().map(String::as_str)),
+            Selection::Stack(_) | Selection::All => Vec::new(),
+        };
+        Denied::Lacks(Errand::ListSnapshots(wish.slot, named))
+    })
+}
+
+/// Asks for the listings of the volumes that one volume's snapshots were made with.
+fn ask_for_group_members(view: &View, catalog: &Catalog<'_>, wish: &RestoreWish) -> Result<()> {
     let unlisted = catalog.unlisted_group_members().into_iter().filter(|name| is_volume_name(name));
-    let unlisted = Vec::from_iter(unlisted.map(str::to_owned));
-    if !named.is_empty() && wish.new_name.is_empty() && !unlisted.is_empty() {
+    let unlisted = with_former_names(view, unlisted);
+    if matches!(wish.selection, Selection::Volumes(_)) && wish.new_name.is_empty() && !unlisted.is_empty() {
         return Err(Denied::Lacks(Errand::ListSnapshots(wish.slot, unlisted)));
     }
-    Ok(catalog)
+    Ok(())
+}
+
+fn with_former_names<'a>(view: &'a View, names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    names.flat_map(|name| [name].into_iter().chain(former_names(view, name))).map(str::to_owned).collect()
 }
 
 fn choose<'a>(catalog: &Catalog<'a>, wish: &'a RestoreWish) -> std::result::Result<Choice<'a>, String> {

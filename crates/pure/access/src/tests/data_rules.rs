@@ -1,11 +1,11 @@
 //! The one check on data: its cases, and the property that every path to a result gets the same verdict.
 
 use proptest::prelude::*;
-use skep_model::backup::Protection;
+use skep_model::backup::{Protection, ReleaseBackup, TargetSlot};
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, UpdateConfig, UpdateOrder};
 use skep_model::stack::wish::{ServiceWish, StackWish};
-use skep_model::stack::{Origin, Outcome};
+use skep_model::stack::{Failure, Origin, Outcome, Revision};
 use skep_model::task::VolumeOptions;
 use skep_model::volume::Volume;
 use skep_model::volume::mounts::{FOLDER_LABEL, LEAVE_LABEL, REPLICAS_LABEL};
@@ -213,6 +213,34 @@ fn dockers_update_warns_of_a_value_that_falls_back_to_the_files_default() {
 }
 
 #[test]
+fn a_password_falls_back_to_the_files_default_only_by_consent() {
+    let app = |password: &str| with_variable(service("shop_app", APP, ""), &format!("DB_PASSWORD={password}"));
+    let mut swarm = Swarm::running(&[app("first")]);
+    let mut wish = file(&[app("production")]);
+    wish.source.files.insert("compose.yaml".into(), "DB_PASSWORD: ${PW:-changeme}".into());
+    swarm.roll_out(ADMIN, &deploying(wish));
+    swarm.refuses(&swarm.deployment(app("changeme")), "would be the default of ${PW}");
+    swarm.deploy(ADMIN, app("rotated")).unwrap();
+}
+
+#[test]
+fn the_way_back_from_a_release_that_fails_twice_is_the_backup_before_its_first_try() {
+    let app = |image| [service("shop_app", image, "shop_data")];
+    let mut swarm = Swarm::running(&app(APP));
+    swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).unwrap();
+    let target_since = swarm.view().backup_target(TargetSlot::First).unwrap().meta.created_at;
+    let good = swarm.view().last_good("shop").unwrap().clone();
+    for (number, image, way_back) in [(2, "registry.test/app:2", 2), (3, "registry.test/app:2", 2), (4, POSTGRES, 4)] {
+        swarm.ask(ADMIN, &deploying(file(&app(image)))).unwrap();
+        let backup = ReleaseBackup { target_since, ..ReleaseBackup::default() };
+        swarm.change(swarm.view().put(Resource::new(&Revision::key("shop", number), backup)));
+        let failure = Failure { service: "shop_app".into(), task: None, reason: String::new() };
+        swarm.end_with("shop", &good.content, Outcome::TakenBack { failure, migrations: Vec::new() });
+        assert_eq!(crate::revision_with_backup_of(swarm.view(), &good), Some(way_back));
+    }
+}
+
+#[test]
 fn a_rollback_keeps_the_backups_and_an_old_clone_does_not_end_them() {
     let app = |schedule| with_label(service("shop_app", APP, "shop_data"), "skep.backup", schedule);
     let mut swarm = Swarm::running(&[app("off")]);
@@ -346,7 +374,7 @@ proptest! {
 impl Swarm {
     /// Makes these services a good revision of `shop` without any check.
     fn force_revision(&mut self, number: u64, specs: [&ServiceSpec; 2]) {
-        use skep_model::stack::{Revision, Stack, StackService};
+        use skep_model::stack::{Stack, StackService};
 
         let mut revision =
             Revision { number, origin: Origin::Files, ..self.view().revision("shop", 1).unwrap().clone() };

@@ -43,7 +43,7 @@ pub(super) fn restore(name: &str, edit: impl FnOnce(&mut RestoreWish)) -> Intent
     wish(Selection::Volumes([name.to_owned()].into()), edit)
 }
 
-fn shop(snapshot: &str) -> Intent {
+pub(super) fn shop(snapshot: &str) -> Intent {
     wish(Selection::Stack("shop".into()), |wish| wish.snapshot = snapshot.into())
 }
 

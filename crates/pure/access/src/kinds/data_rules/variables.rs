@@ -17,7 +17,7 @@ pub(super) fn check_passwords(swarm: &Comparison<'_>, spec: &ServiceSpec, findin
     let lines = |spec: &ServiceSpec| Vec::from_iter(spec.task.containers().flat_map(|it| it.env.clone()));
     let after = lines(spec);
     if swarm.revision_of(spec).is_none() {
-        warn_of_defaults(swarm, spec, [&lines(old), &after], findings);
+        check_defaults(swarm, spec, [&lines(old), &after], findings);
     }
     for line in lines(old).iter().filter(|line| !after.contains(line)) {
         let Some((name, value)) = line.split_once('=') else { continue };
@@ -44,8 +44,8 @@ pub(super) fn check_passwords(swarm: &Comparison<'_>, spec: &ServiceSpec, findin
 }
 
 /// `docker stack deploy` reads no `.env`, so values fall back to the defaults in the files that `skep deploy` has sent.
-/// A user may also have typed such a value, so this only warns.
-fn warn_of_defaults(
+/// A user may also have typed such a value, so only a password is refused.
+fn check_defaults(
     swarm: &Comparison<'_>,
     spec: &ServiceSpec,
     [before, after]: [&[String]; 2],
@@ -57,12 +57,20 @@ fn warn_of_defaults(
     for (name, value) in after.iter().filter_map(|line| line.split_once('=')) {
         let Some(old) = before.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')) else { continue };
         let is_new = |default: &str| value.contains(default) && !old.contains(default);
-        if let Some((variable, _)) = defaults.iter().find(|(_, default)| is_new(default)) {
-            findings.effects.push(format!(
-                "{name} of {} now has the default of ${{{}}}. `docker stack deploy` reads no .env; `skep deploy` does.",
-                spec.name,
-                variable.trim_end_matches(':')
-            ));
+        let Some((variable, _)) = defaults.iter().find(|(_, default)| is_new(default)) else { continue };
+        let (service, variable) = (&spec.name, variable.trim_end_matches(':'));
+        let advice = "`docker stack deploy` reads no .env; `skep deploy` does";
+        let [old_line, new_line] = [old, value].map(|value| format!("{name}={value}"));
+        let is_password = secret_in_variable(&old_line) != secret_in_variable(&new_line);
+        match findings.missing_consent(spec, name).filter(|_| is_password) {
+            None => {
+                findings.effects.push(format!("{name} of {service} now has the default of ${{{variable}}}. {advice}."))
+            }
+            Some(consent) => findings.refusals.push(format!(
+                "{}, because the password in {name} of {service} would be the default of ${{{variable}}}. \
+                 {advice}.\nTo take the default, {consent}",
+                findings.outcome(spec)
+            )),
         }
     }
 }

@@ -13,7 +13,7 @@ use skep_model::volume::writers::described;
 use skep_store::View;
 
 use super::backing::{Backing, backing, is_guarded_folder, volume_name, with_plain_mounts};
-use super::comparison::Comparison;
+use super::comparison::{Comparison, stack_of};
 use super::findings::Findings;
 use crate::kinds::volume_facts::{describe, home};
 use crate::request::Request;
@@ -124,10 +124,18 @@ fn further_database_server(swarm: &Comparison<'_>, spec: &ServiceSpec) -> Option
         }
         let data = own.place.described(view);
         Some(match after.iter().find(|(other, _)| other != name) {
-            Some((other, _)) => format!(
-                "{name} would be a second writer: the service {other} has a database server on {data}. Give each its \
-                 own volume. If this is its new name, remove {other} first, as `docker stack deploy --prune` does"
-            ),
+            Some((other, _)) => {
+                let is_of_other_stack = swarm.after().any(|it| it.name == *other && stack_of(it) != stack_of(spec));
+                let advice = if is_of_other_stack {
+                    ", or check the env file that names it".to_owned()
+                } else {
+                    format!(". If this is its new name, remove {other} first, as `docker stack deploy --prune` does")
+                };
+                format!(
+                    "{name} would be a second writer: the service {other} has a database server on {data}. Give each \
+                     its own volume{advice}"
+                )
+            }
             None => format!(
                 "the replicas of {name} would be several database servers on {data}. Keep one replica, or give each a \
                  volume of its own"

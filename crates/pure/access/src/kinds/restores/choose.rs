@@ -55,18 +55,6 @@ impl<'a> Catalog<'a> {
         Ok(Choice { snapshots: [(name, snapshot)].into(), notes })
     }
 
-    /// Whether the volume's repository has a snapshot whose id begins so.
-    pub(super) fn has_snapshot(&self, name: &str, id: &str) -> bool {
-        self.snapshots(name).any(|snapshot| snapshot.id.starts_with(id))
-    }
-
-    /// Chooses a snapshot from the time when the volume `name` was called `former`.
-    pub(super) fn of_former_name(&self, name: &'a str, former: &'a str, id: &str) -> Result<Choice<'a>> {
-        self.check_readable(name)?;
-        let Choice { snapshots, notes } = self.for_new_name(former, id)?;
-        Ok(Choice { snapshots: [(name, snapshots[former])].into(), notes })
-    }
-
     /// Chooses a volume's snapshot, with its group members.
     pub(super) fn in_place(&self, name: &'a str, id: &str) -> Result<Choice<'a>> {
         let snapshot = self.one(name, id)?;

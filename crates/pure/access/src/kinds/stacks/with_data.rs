@@ -81,8 +81,13 @@ fn find<'a>(view: &'a View, target: &Revision) -> Option<(u64, &'a ReleaseBackup
     // A revision that was removed since may have changed the data.
     for later in (target.number + 1..).map_while(|number| view.revision(&target.stack, number)) {
         let release = view.get::<ReleaseBackup>(&Revision::key(&later.stack, later.number)).map(|stored| stored.spec);
-        found = release.filter(|it| it.target_since == since).map(|it| (later.number, it)).or(found);
-        let has_left_data = match ended.get(&later.number).map(|ended| &ended.outcome) {
+        let outcome = ended.get(&later.number).map(|ended| &ended.outcome);
+        // The first try of a release that keeps failing may have changed the data, as the next one has.
+        let first_try = found.and_then(|(number, _)| view.revision(&target.stack, number));
+        let is_retry = matches!(outcome, Some(Outcome::TakenBack { .. }))
+            && first_try.is_some_and(|first| images(&first.content).eq(images(&later.content)));
+        found = release.filter(|it| it.target_since == since && !is_retry).map(|it| (later.number, it)).or(found);
+        let has_left_data = match outcome {
             Some(Outcome::TakenBack { migrations, .. }) => migrations.is_empty() && !later.takes_back_writers,
             // It never got past its backup.
             Some(Outcome::Superseded | Outcome::Interrupted) => {
@@ -95,6 +100,10 @@ fn find<'a>(view: &'a View, target: &Revision) -> Option<(u64, &'a ReleaseBackup
         }
     }
     found
+}
+
+fn images(content: &Content) -> impl Iterator<Item = &String> {
+    content.services.values().flat_map(|entry| entry.spec.task.containers()).map(|container| &container.image)
 }
 
 /// Leaves out the migrations whose work the old data lacks, so that the next deploy runs them again.
