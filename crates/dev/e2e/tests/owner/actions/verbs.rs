@@ -37,6 +37,8 @@ pub(super) fn preview(owner: &mut Owner, _: Kind, choice: usize) -> Verdict {
             "command": ["sh", "-c", "echo ruined | tee /data/ledger; exec sleep 1d"],
             "stop_signal": "KILL",
             "volumes": [{"type": "tmpfs", "target": "/run/witness"}],
+            // A preview has only those folders of the host that it writes to, and advises this for a part of one.
+            "x-skep-preview": service.kind != Kind::Hostdir || service.part.is_empty(),
         });
     }
     let skep = skep(owner);

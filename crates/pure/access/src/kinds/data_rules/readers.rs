@@ -15,7 +15,7 @@ use skep_model::volume::{Volume, database};
 use super::backing::{
     Backing, backing, is_guarded_folder, is_same_part, paths_in_memory, targets, volume_name, with_plain_mounts,
 };
-use super::comparison::Comparison;
+use super::comparison::{Comparison, stack_of};
 use super::findings::Findings;
 use crate::denied::Result;
 use crate::kinds::volume_facts::{describe, exists, home, survey};
@@ -221,13 +221,14 @@ impl Check<'_, '_> {
     }
 
     /// Whether a volume gets a path that it has never had, while nothing else tells the program of it, as by a typo.
+    /// A service without a stack has no file, and Docker's `--mount-rm` with `--mount-add` says what its user means.
     fn is_move_unannounced(&self, old: &ContainerSpec, new: &ContainerSpec, volume: &str) -> bool {
         let has_path = |earlier: &Mount| {
             earlier.source == volume && new.mounts.iter().any(|it| it.source == volume && it.target == earlier.target)
         };
         let is_same_program = *old == ContainerSpec { mounts: old.mounts.clone(), ..new.clone() };
         let past = self.swarm.past(self.spec).into_iter().flat_map(|past| past.task.mounts());
-        is_same_program && !past.chain(&old.mounts).any(has_path)
+        stack_of(self.spec).is_some() && is_same_program && !past.chain(&old.mounts).any(has_path)
     }
 
     /// Whether a part of a volume has more than the project's files. Without an answer it may.
