@@ -42,7 +42,17 @@ pub(crate) fn normalize(
     }
     let extensions = root.entries_mut().filter(|(key, _)| key.starts_with("x-"));
     let extensions: Vec<(String, Node)> = extensions.map(|(key, value)| (key.clone(), std::mem::take(value))).collect();
+    let mut of_services: Vec<(String, String, Node)> = Vec::new();
+    for (name, service) in root.map_mut("services") {
+        let own = service.entries_mut().filter(|(key, _)| key.starts_with("x-skep"));
+        of_services.extend(own.map(|(key, value)| (name.clone(), key.clone(), std::mem::take(value))));
+    }
     convert(reader, &PROJECT, root)?;
+    for (name, key, value) in of_services {
+        if let Some(service) = root.find_mut(&["services", &name]) {
+            service.insert(&key, value);
+        }
+    }
     for (key, value) in extensions {
         root.insert(&key, value);
     }

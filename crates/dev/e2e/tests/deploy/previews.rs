@@ -76,6 +76,10 @@ fn a_preview_from_ci_has_nothing_of_production_and_takes_its_data_along() {
         &shop.exits(1, "skep deploy --preview fix-cart -f compose.yaml -f root.yaml"),
         &["a preview cannot have the mount"],
     );
+    let left_out = "{image: busybox, volumes: ['/var/run/docker.sock:/s'], x-skep-preview: false}";
+    shop.write("root.yaml", &format!("services: {{agent: {left_out}}}"));
+    let plan = shop.sh("skep deploy --preview fix-cart -f compose.yaml -f root.yaml --dry-run");
+    assert!(plan.code != 1 && !plan.stdout.contains("agent"), "{plan:?}");
 
     shop.exits(0, &format!("{ci} down --preview fix-cart; {deploy}"));
     assert_eq!(shop.sh(&format!("{exec} db ls /data")).ok(), "");
