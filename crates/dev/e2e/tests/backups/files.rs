@@ -86,7 +86,13 @@ fn the_folders_of_two_hosts_with_one_path_are_not_restored_over_each_other() {
     }
     swarm.soon("skep volume ls --format {{.State}} | xargs", "ready ready");
     swarm.sh("skep backup now").ok();
-    swarm.says("skep backup recover $PWD/target --recovery-key-file key --dry-run", "has the files of another host");
+    // Each host keeps its own files, whichever node has the lower id.
+    for host in [1, 2] {
+        let plan = format!("DOCKER_HOST=$HOST{host} skep backup recover $PWD/target --recovery-key-file key --dry-run");
+        let plan = swarm.sh(&plan);
+        let refusal = plan.stdout.lines().find(|line| line.contains("has the files of another host"));
+        assert!(refusal.is_some_and(|line| line.contains(&format!("The volume db{}_", 3 - host))), "{plan:?}");
+    }
     swarm.sh("skep backup restore -f $(skep volume ls -q | grep db2) --node node1").fails("choose another node");
 }
 

@@ -117,7 +117,7 @@ impl RecoveryChoice {
                         .map(|(name, snapshot)| Ok((name.to_owned(), in_place(view, name, snapshot, "", None)?)))
                         .collect()
                 });
-                match group.and_then(|group| check_folders(view, &group).map(|()| group)) {
+                match group.and_then(|group| check_folders(view, &group, at_hand).map(|()| group)) {
                     Ok(group) => chosen.add(group, &mut open),
                     Err(reason) => chosen.missing.push(format!("The volume {name} cannot come back: {reason}.")),
                 }
@@ -167,15 +167,17 @@ fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
     view.all::<Stack>().filter_map(of_stack).flatten().collect()
 }
 
-/// Refuses a folder whose path gets another host's files. A folder that a service uses goes first.
-fn check_folders(view: &View, group: &BTreeMap<String, Restoration>) -> Result<(), String> {
+/// Refuses a folder whose path gets another host's files. The folder that this host has goes first, and then one that a
+/// service uses.
+fn check_folders(view: &View, group: &BTreeMap<String, Restoration>, at_hand: &[&str]) -> Result<(), String> {
     let home = |name: &str| view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
     let is_unused =
         |name: &str| view.services().flat_map(|it| written_mounts(view, it)).all(|mount| mount.name != name);
+    let rank = |name: &str| (!at_hand.contains(&name), is_unused(name), home(name));
     for (name, folder) in group.iter().filter_map(|(name, source)| Some((name.as_str(), source.folder.as_ref()?))) {
         let mut others =
             view.volumes_of_folder(folder).filter(|other| home(other).is_some() && home(other) != home(name));
-        if let Some(other) = others.find(|other| (is_unused(other), home(other)) < (is_unused(name), home(name))) {
+        if let Some(other) = others.find(|other| rank(other) < rank(name)) {
             return Err(format!(
                 "{other} has the files of another host in {folder}. Join a further host, and run `skep backup restore \
                  {name} --node NODE`"
