@@ -168,7 +168,10 @@ impl<'a> LocalFiles<'a> {
         };
         let is_left_out = |relative: &str| local.place.is_some() && self.data.is_unshipped(&path::join(path, relative));
         if local.is_file && is_left_out("") {
-            return Ok(None);
+            // A preview gets no local data, but its task needs a file to mount.
+            let is_alone = local.place.as_ref().is_some_and(|place| place.is_single_file);
+            let empty = FileTree::file(0o666, Vec::new()).ok().filter(|_| input.bundle.preview.is_some() && is_alone);
+            return Ok(empty.map(|file| (encoded(&file), FileRules::default())));
         }
         let mount_points = self.volumes_in(path).filter_map(|(relative, inner_path, inner)| match inner.is_file {
             true if inner.found.is_some() && !self.data.contains(inner_path) => None,

@@ -131,6 +131,14 @@ mod with_compose {
     }
 
     #[test]
+    fn a_preview_of_a_single_file_of_data_starts_empty_or_from_its_backup() {
+        let story = "stack onefile; use-first onefile 0; preview onefile 1; restore onefile 0; preview onefile 0";
+        if let Some(failure) = play(&story.parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
+    #[test]
     fn protected_data_stays_so_and_comes_back_here_and_on_a_second_swarm() {
         let story = "stack orders hostdir pgdata; protect orders 0; remove-volume orders 0; copy orders 0; \
                      restore hostdir 0; restore pgdata 0; rehearse pgdata 0";
