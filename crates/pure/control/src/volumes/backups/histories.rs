@@ -12,6 +12,8 @@ use crate::plan::Plan;
 
 /// Delays before the attempts that follow a failed backup. After the last, the next due time is awaited.
 const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
+/// An upkeep may be what ends its daemon, so it is not repeated for ever.
+const MAX_UPKEEP_ATTEMPTS: u32 = 3;
 
 /// Working copies of one target's histories, by the volume's name.
 pub(in crate::volumes) struct Histories {
@@ -83,6 +85,12 @@ impl Histories {
         let history = self.edit(name);
         let earlier = history.upkeep_failure.as_ref().map_or(0, |failure| failure.attempts);
         history.upkeep_failure = Some(failure(reason, earlier, now));
+    }
+
+    /// An upkeep whose host went away is repeated, since the next backup may be far off.
+    pub(super) fn note_interrupted_upkeep(&mut self, name: &str) {
+        let history = self.edit(name);
+        history.needs_upkeep |= history.upkeep_failure.as_ref().is_some_and(|it| it.attempts < MAX_UPKEEP_ATTEMPTS);
     }
 
     /// Plans the histories that have changed, and the removal of those that say nothing.

@@ -29,6 +29,9 @@ pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
             fail(scene, run, &name, "the restored copy was deleted");
         } else if !is_restored && let Some(reason) = failure(scene, run, &name, &part, state) {
             fail(scene, run, &name, &reason);
+            if matches!(part.job, Job::Upkeep { .. }) && !matches!(state, Some(JobState::Failed(_))) {
+                scene.histories.note_interrupted_upkeep(&name);
+            }
         } else if let Some(part) = run.status.parts.get_mut(&name) {
             part.has_begun |= is_restored || state.is_some();
         }

@@ -254,6 +254,20 @@ fn a_restore_is_tried_after_the_first_backup_after_a_failed_test_and_after_a_wee
 }
 
 #[test]
+fn an_upkeep_that_a_reboot_ends_is_tried_three_times() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", hourly_on("n1"));
+    world.back_up("run", "data");
+    world.save_all(&["data"]);
+    for is_repeated in [true, true, false] {
+        world.report_job("data", JobState::Working(Default::default()));
+        world.disk("n1").report.jobs.clear();
+        world.settle();
+        assert_eq!(matches!(world.job("data"), Some((_, Job::Upkeep { .. }))), is_repeated);
+    }
+}
+
+#[test]
 fn a_retention_outlasts_its_service() {
     let mut world = swarm_with_target(2);
     let db = world.database("db", "data", |spec| label(spec, "skep.backup.keep", "daily=365"));
