@@ -138,6 +138,12 @@ fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackWish
 fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
     let spec = &service.wish.spec;
     let Err(invalid) = validate::service(spec) else { return Ok(()) };
+    // A label may need a volume that only the image names. The swarm knows the image, and checks again.
+    let mut with_volume = spec.clone();
+    skep_model::extras::volumes::add_of_image(&mut with_volume, input.stack(), &["/of-the-image".to_owned()]);
+    if validate::service(&with_volume).is_ok() {
+        return Ok(());
+    }
     let words: Vec<&str> = invalid.0.split([' ', ':', ',']).collect();
     let keys: BTreeMap<&str, &Node> = service.node.entries().collect();
     let place = words.iter().find_map(|word| keys.get(word).copied()).unwrap_or(service.node);

@@ -139,6 +139,13 @@ mod with_compose {
     }
 
     #[test]
+    fn the_volume_of_an_image_takes_the_labels_for_backups() {
+        if let Some(failure) = play(&"stack implicit; old-label implicit 0".parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
+    #[test]
     fn protected_data_stays_so_and_comes_back_here_and_on_a_second_swarm() {
         let story = "stack orders hostdir pgdata; protect orders 0; remove-volume orders 0; copy orders 0; \
                      restore hostdir 0; restore pgdata 0; rehearse pgdata 0";
