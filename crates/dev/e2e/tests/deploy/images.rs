@@ -84,7 +84,7 @@ fn after_a_login_has_expired_a_task_gets_another_nodes_copy_or_the_login_that_is
     let registry = Registry::start_private(&shell.lab);
     shell.export("DOCKER_CONFIG", &shell.sh("pwd").ok());
     shell.sh("docker login -u bee -p honey node1:5000").ok();
-    for (name, replicas) in [("app", 1), ("tool", 0)] {
+    for (name, replicas) in [("app", 1), ("tool", 0), ("later", 0)] {
         let image = format!("node1:5000/{name}");
         shell
             .lab
@@ -114,10 +114,12 @@ fn after_a_login_has_expired_a_task_gets_another_nodes_copy_or_the_login_that_is
     shell.soon("skep service explain tool", &format!("Store a new one with {command}"));
     shell.sh("echo pollen | skep registry login node1:5000 -u bee --password-stdin").ok();
     shell.lab.await_running("tool", 1);
-    assert!(
-        !shell.sh("docker images --all --format {{.Repository}}").ok().contains("tool"),
-        "the worker pulled it itself"
-    );
+
+    // A try of `tool` that began with the old login ends with the manager's copy. One that begins now does not.
+    shell.sh("docker service scale -d later=1").ok();
+    shell.lab.await_running("later", 1);
+    let on_manager = shell.sh("docker images --all --format {{.Repository}}").ok();
+    assert!(!on_manager.contains("later"), "the worker has not pulled with the stored login");
 }
 
 #[test]
