@@ -40,7 +40,7 @@ pub struct BackupArgs {
     /// Back up all volumes that have a home; this is the default
     #[arg(long)]
     all: bool,
-    /// Back this volume up although it has shrunk, and remove its snapshots whose data the target has lost
+    /// Give up what this volume's failure has named: its earlier size, or the snapshots whose data the target has lost
     #[arg(long, value_name = "VOLUME", conflicts_with = "choice", add = complete::volumes())]
     pub(crate) give_up: Vec<String>,
     /// An earlier form of --give-up

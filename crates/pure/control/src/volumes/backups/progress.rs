@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use skep_model::backup::{Job, JobResult, JobState, Part, Stage, Work};
 use skep_model::node::NodeState;
-use skep_store::{Format, View};
+use skep_store::View;
 
 use super::restore;
-use super::run::{HOST_AWAITED, Run, Scene};
+use super::run::{GivenUp, HOST_AWAITED, Run, Scene};
 use crate::volumes::record::{node_name, report};
 
 pub(super) const CANCELLED: &str = "it was cancelled";
@@ -115,12 +115,11 @@ fn succeed(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: &Part, result
             &format!("{host} runs a release of skep that cannot back up folders; upgrade it"),
         );
     }
-    scene.histories.note_success(name, &part.job, result, scene.plan.now());
     // The consent counts only once a whole snapshot exists.
-    if run.spec.accepts_smaller && run.spec.work.volumes().contains(name) && scene.view.format() >= Format::FOURTH {
-        let history = scene.histories.edit(name);
-        history.gives_up_broken = history.upkeep_failure.is_some();
+    if run.gives_up(scene, name) == Some(GivenUp::BrokenSnapshots) {
+        scene.histories.edit(name).gives_up_broken = true;
     }
+    scene.histories.note_success(name, &part.job, result, scene.plan.now());
     run.status.parts.remove(name);
     run.status.results.insert(name.to_owned(), result.clone());
 }

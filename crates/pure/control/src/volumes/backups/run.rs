@@ -6,7 +6,7 @@ use skep_model::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, 
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
 use skep_model::{NodeId, Timestamp};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::histories::Histories;
 use crate::ctx::IdSource;
@@ -58,7 +58,28 @@ impl Scene<'_> {
     }
 }
 
+/// The thing that `skep backup now --give-up` consents to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GivenUp {
+    EarlierSize,
+    BrokenSnapshots,
+}
+
 impl Run {
+    /// One consent answers one failure. A broken snapshot may have the only copy of what a shrunken dump lacks.
+    pub(super) fn gives_up(&self, scene: &Scene<'_>, name: &str) -> Option<GivenUp> {
+        if !self.spec.accepts_smaller || !self.spec.work.volumes().contains(name) {
+            return None;
+        }
+        let history = scene.histories.get(name);
+        let has_only_upkeep_failed = history.is_some_and(|it| it.failure.is_none() && it.upkeep_failure.is_some());
+        if has_only_upkeep_failed && scene.view.format() >= Format::FOURTH {
+            Some(GivenUp::BrokenSnapshots)
+        } else {
+            Some(GivenUp::EarlierSize)
+        }
+    }
+
     /// Makes a run of the leader's own.
     pub(super) fn new(scene: &mut Scene<'_>, work: Work) -> Self {
         let (name, spec) =

@@ -12,7 +12,7 @@ use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::{NodeId, ServiceId};
 
-use super::run::{Run, Scene};
+use super::run::{GivenUp, Run, Scene};
 use super::{progress, releases};
 use crate::volumes::policies::{self, stack_of};
 
@@ -124,7 +124,7 @@ fn volume_part(
         folder,
         ..details(scene, name)
     };
-    let is_compared = is_new_format && !(run.spec.accepts_smaller && is_named);
+    let is_compared = is_new_format && run.gives_up(scene, name) != Some(GivenUp::EarlierSize);
     let dump_bytes = scene.histories.get(name).and_then(BackupHistory::expected_dump_bytes).filter(|_| is_compared);
     let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
     let had_files = is_compared && details.folder.is_some() && last_good.is_some_and(|last| last.files > 0);

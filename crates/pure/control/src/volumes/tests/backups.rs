@@ -268,6 +268,31 @@ fn an_upkeep_that_a_reboot_ends_is_tried_three_times() {
 }
 
 #[test]
+fn one_consent_gives_up_either_a_dumps_size_or_broken_snapshots() {
+    let mut world = swarm_with_target(2);
+    world.try_apply(Batch::new(world.now, vec![Change::Migrate]).needing(Format::FOURTH)).unwrap();
+    world.database("db", "data", |_| {});
+    let lose_a_pack = |world: &mut World| world.report_job("data", JobState::Failed("a pack is missing".into()));
+    let gives_up_broken = |world: &mut World, name: &str| {
+        let run = BackupRun { accepts_smaller: true, ..BackupRun::new(Work::Backup(["data".to_owned()].into()), true) };
+        world.apply(vec![world.view().put(Resource::new(name, run))]);
+        world.settle();
+        matches!(world.save_all(&["data"]), Job::Upkeep { gives_up_broken: true, .. })
+    };
+    world.back_up("first", "data");
+    world.save_all(&["data"]);
+    lose_a_pack(&mut world);
+    world.back_up("second", "data");
+    world.report_job("data", JobState::Failed("the dump has shrunk".into()));
+    world.save(SWARM_STATE);
+    world.tidy(SWARM_STATE);
+
+    assert!(!gives_up_broken(&mut world, "size"));
+    lose_a_pack(&mut world);
+    assert!(gives_up_broken(&mut world, "snapshots"));
+}
+
+#[test]
 fn a_retention_outlasts_its_service() {
     let mut world = swarm_with_target(2);
     let db = world.database("db", "data", |spec| label(spec, "skep.backup.keep", "daily=365"));
