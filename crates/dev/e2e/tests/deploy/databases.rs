@@ -66,7 +66,9 @@ fn neither_an_update_nor_a_removal_leads_back_to_an_outdated_volume() {
     let project = Project::new(&shell, "shop", &on("one"));
     project.deploy(0);
     write_row(&shell, "shop_db.1", "older");
-    project.exits(0, "docker service scale --detach shop_db=0; skep volume copy shop_one shop_two");
+    project.exits(0, "docker service scale --detach shop_db=0");
+    shell.soon("docker ps --quiet | grep . || echo none runs", "none runs");
+    project.exits(0, "skep volume copy shop_one shop_two");
     project.write("compose.yaml", &on("two"));
     has(&project.deploy(0), &["shop_db stays at 0 replicas"]);
     project.exits(0, "docker service scale shop_db=1");
