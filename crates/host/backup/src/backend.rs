@@ -193,10 +193,10 @@ impl Backend {
         packs.iter().try_for_each(|id| self.store.remove(&self.path(FileType::Pack, id)))
     }
 
-    /// Removes the files that killed jobs were writing. It needs the exclusive lock.
-    pub(crate) fn remove_drafts(&self) -> Result<()> {
+    /// Returns the paths of the files that jobs are writing, or were writing when they were killed.
+    pub(crate) fn drafts(&self) -> Result<Vec<String>> {
         let folder = format!("{}/{DRAFTS}", self.name);
-        self.store.files(&folder)?.iter().try_for_each(|draft| self.store.remove(&format!("{folder}/{}", draft.name)))
+        Ok(self.store.files(&folder)?.iter().map(|draft| format!("{folder}/{}", draft.name)).collect())
     }
 
     /// Has the job read `content` in place of an index file that names the lost `pack`.

@@ -15,6 +15,8 @@ use crate::store::DRAFTS;
 
 pub(crate) fn forget(session: &Session, expiry: &Expiry) -> Result<Outcome> {
     let Expiry { retention, owner, keep, gives_up_broken } = expiry;
+    // Locks and keys are written without a lock, so only a draft that outlasts this job's preparation is abandoned.
+    let drafts = session.backend.drafts()?;
     losses::check_is_readable(session)?;
     // An exclusive lock that cannot be removed would stop the next backup.
     match try_to_delete(session) {
@@ -51,7 +53,7 @@ pub(crate) fn forget(session: &Session, expiry: &Expiry) -> Result<Outcome> {
             other => other?,
         }
     }
-    session.backend.remove_drafts()?;
+    drafts.iter().try_for_each(|draft| session.backend.store.remove(draft))?;
     session.checked(session.rustic()?.prune(&options, plan))?;
     Ok(Outcome::Forgotten { removed, kept: snapshots })
 }
