@@ -178,7 +178,8 @@ fn the_files_of_a_volume_lead_nowhere_else_and_are_replaced_whole() {
         shell.says(&format!("{file}{path}"), reason);
     }
     shell.says(&format!("{file}out -T ca.pem"), "not a regular file");
-    shell.sh(&format!("truncate -s 1G large; {file}file -T large --limit-rate 1M -m 1")).fails("timed out");
+    // Over HTTP/2, curl sometimes reports its time limit as a protocol error.
+    shell.sh(&format!("truncate -s 1G large; {file}file --http1.1 -T large --limit-rate 1M -m 1")).fails("timed out");
     shell.soon(&format!("{inside} 'echo [$(ls -A) $(head -c 9 file)]'"), "[file out pipe zero old]");
     shell.says(&format!("{file}file -X PUT -d new; {inside} 'cat file; stat -c :%u:%a file'"), "new:7:640");
     shell.soon("docker -H $HOST2 volume rm data && echo removed", "removed");
