@@ -65,6 +65,10 @@ pub struct History {
 
 impl ImageFile {
     /// The paths of its `VOLUME` instructions.
+    pub(crate) fn database_variables(&self) -> Vec<String> {
+        self.config.env.iter().filter(|line| skep_model::volume::database::is_about_database(line)).cloned().collect()
+    }
+
     pub(crate) fn volumes(&self) -> Vec<String> {
         self.config.volumes.iter().flat_map(|volumes| volumes.keys().cloned()).collect()
     }

@@ -168,6 +168,9 @@ pub struct Unpublished {
     /// The paths of its `VOLUME` instructions. Hosts of earlier releases send none.
     #[serde(default)]
     pub volumes: Vec<String>,
+    /// See [`LookedUp::database_variables`].
+    #[serde(default)]
+    pub database_variables: Vec<String>,
 }
 
 /// The facts about an image that a deploy needs.
@@ -179,6 +182,8 @@ pub struct LookedUp {
     pub digest: Option<String>,
     /// The paths of its `VOLUME` instructions.
     pub volumes: Vec<String>,
+    /// Those of its variables that tell the version and the folder of a database.
+    pub database_variables: Vec<String>,
 }
 
 impl From<Unpublished> for Distribution {

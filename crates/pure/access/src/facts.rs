@@ -166,6 +166,8 @@ pub struct FoundImage {
     pub digest: Option<String>,
     /// Paths of its `VOLUME`s.
     pub volumes: Vec<String>,
+    /// Those of its variables that tell the version and the folder of a database.
+    pub database_variables: Vec<String>,
 }
 
 #[derive(Clone)]

@@ -270,6 +270,8 @@ pub struct Consent {
     pub leave_data: Vec<String>,
     /// The deploy takes no backup before it changes data.
     pub no_backup: bool,
+    /// The user has confirmed a plan that needs it.
+    pub is_confirmed: bool,
     /// The rollback returns the protected volumes to their earlier data.
     pub with_data: bool,
 }

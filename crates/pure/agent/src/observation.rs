@@ -64,6 +64,8 @@ pub struct Started {
     pub exposed_ports: Vec<String>,
     /// Paths of its anonymous volumes.
     pub anonymous_volumes: Vec<String>,
+    /// Paths of newer files of its image that its volumes cover.
+    pub hidden_files: Vec<String>,
 }
 
 /// TCP ports to which the mesh sends connections. There is no way to see whether a program waits for datagrams.

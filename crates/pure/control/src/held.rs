@@ -2,7 +2,7 @@
 
 use skep_model::STACK_LABEL;
 use skep_model::backup::{BackupRun, LOADER_LABEL, Stage};
-use skep_model::stack::{Phase, Revision, Rollout, Stack};
+use skep_model::stack::{DataStep, Phase, Revision, Rollout, Stack};
 use skep_model::storage::{host_path, written_by};
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::{Backing, VolumeClaim};
@@ -30,8 +30,12 @@ pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
             && !view.is_lost(other)
             && is_of_other(view, revision, other)
     };
-    (is_of_other(view, revision, task) || tasks.any(|other| is_stopping(other)))
-        .then(|| format!("its stack has the data of an earlier release, and runs only the tasks of revision {} until the next deploy", revision.number))
+    (is_of_other(view, revision, task) || tasks.any(|other| is_stopping(other))).then(|| {
+        format!(
+            "its stack has the data of another release, and runs only the tasks of revision {} until the next deploy",
+            revision.number
+        )
+    })
 }
 
 /// A volume on a file server or of a plugin, to which the task writes.
@@ -53,7 +57,7 @@ fn unrestored_folder(view: &View, task: &Task) -> Option<String> {
     written.find(|path| !restored.iter().any(|folder| mounts::is_within(path, folder)))
 }
 
-/// The revision of a rollback whose old data is in place or on its way there, until it has succeeded.
+/// The revision of a rollback or a conversion whose data is in place or on its way there, until it has succeeded.
 pub(crate) fn returning_to<'a>(view: &'a View, stack: &str) -> Option<&'a Revision> {
     // A preview restores only into new volumes.
     let status = view.get::<Stack>(stack).filter(|_| view.as_preview(stack).is_none())?.status;
@@ -68,6 +72,12 @@ pub(crate) fn returning_to<'a>(view: &'a View, stack: &str) -> Option<&'a Revisi
 
 /// Whether a task is of another release than the revision's. It must not touch the old data, nor its database.
 pub(crate) fn is_of_other(view: &View, revision: &Revision, task: &Task) -> bool {
+    // A new major version has the same rows, so only the database's own old tasks are a danger.
+    if matches!(revision.data_step, DataStep::Convert(_))
+        && revision.data_step.conversion_of(&task.service_name).is_none()
+    {
+        return false;
+    }
     // A later deploy releases each service when its gates have opened, so its migration comes first.
     let rollout = view.get::<Stack>(&revision.stack).and_then(|stack| stack.status.rollout.as_ref());
     if rollout.is_some_and(|it| it.revision > revision.number && it.begun.contains_key(&task.service_name)) {

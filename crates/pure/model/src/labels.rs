@@ -227,8 +227,8 @@ pub const ALL: &[Label] = &[
     by_user(
         "skep.backup.consistency",
         Object::Service,
-        "`paused` (default), `live`",
-        "With `live`, no task is frozen, and the files of a backup may be of different instants",
+        "`paused` (default), `live`, `dump`",
+        "With `live`, no task is frozen, and the files may be of different instants. `dump` dumps a known database",
     ),
     by_user(
         "skep.backup.hook",
@@ -543,6 +543,12 @@ pub const ALL: &[Label] = &[
     ),
     by_skep("skep.task", Object::Container, "a task's name", "Task of a container that is not its main one"),
     by_skep("skep.container", Object::Container, "a name", "Name of that container in its task"),
+    by_skep(
+        "skep.needs",
+        Object::Container,
+        "services",
+        "At a shutdown, the task stops before those of these services",
+    ),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
         "skep.confined",

@@ -111,6 +111,21 @@ pub struct ServiceRow {
     /// True if it is failing only because tasks wait for their volumes, whose rows have the reason.
     pub lacks_data: bool,
     pub automation: Vec<AutomationRow>,
+    pub start: StartProof,
+}
+
+/// Whether all that a service has served is served by its newest tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StartProof {
+    /// They run, do not serve everything yet, and have time left.
+    Pending,
+    Passed,
+    Failed,
+    /// Tasks are missing, or the manager's release does not tell.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

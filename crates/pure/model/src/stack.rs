@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::revision::{Condition, Content, DataStep, Gate, Origin, Revision, Source, StackService};
+pub use self::revision::{Condition, Content, Conversion, DataStep, Gate, Origin, Revision, Source, StackService};
 pub use self::rollout::{Ended, Failure, Outcome, Phase, Rollout};
 
 /// Number of revisions that a stack keeps. The last good one is kept, too.

@@ -226,7 +226,15 @@ pub struct ContainerStatus {
     /// Paths at which the container has anonymous volumes. Their data ends with the task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
+    /// For each volume that covers newer files of the image, the path of one such file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden_files: Vec<String>,
 }
+
+/// Container label with the services that a task needs, separated by commas. The leader adds it for the task's host.
+pub const NEEDS_LABEL: &str = "skep.needs";
+/// The same for a script that gets the container's command as its arguments. The engine takes the label off again.
+pub const START_SCRIPT_LABEL: &str = "skep.start-script";
 
 /// A task's address on one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,8 +57,12 @@ pub struct SiteVerdict {
     pub has_served: bool,
     /// The checked URLs that have answered with a status below 400. For them, 403 and 404 are faults.
     pub pages: BTreeSet<String>,
-    /// The lowest of the published ports on which a task has listened. The others may stay closed.
+    /// The lowest of the published ports on which a task has listened.
     pub main_port: Option<u16>,
+    /// The ports on which tasks that were well have listened for more than a moment. The published ones must listen
+    /// again.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub known_ports: BTreeSet<u16>,
     /// For each published port that has served, the tasks' port behind it. If that changes, the new one must listen.
     pub served_ports: BTreeMap<u16, u16>,
     /// The port of routes that name none: the image's only exposed one, or 80 if the tasks listen there instead.
@@ -67,7 +71,7 @@ pub struct SiteVerdict {
     pub listens_since: Option<Timestamp>,
     /// Its part in the last deploy of its stack.
     pub release: Option<ReleaseProof>,
-    /// Whether it serves again, in the last rollback of its stack.
+    /// Whether it serves again after its last start outside a release: a rollback, a restart, a restore or a reboot.
     pub recovery: Option<ReleaseProof>,
 }
 
@@ -120,7 +124,8 @@ impl SiteVerdict {
     pub fn needed_ports(&self, service: &Service) -> impl Iterator<Item = u16> {
         let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| {
             let has_moved = self.served_ports.get(&port.published_port).is_some_and(|old| *old != port.target_port);
-            port.protocol == Protocol::Tcp && (has_moved || self.main_port == Some(port.target_port))
+            let has_listened = self.main_port == Some(port.target_port) || self.known_ports.contains(&port.target_port);
+            port.protocol == Protocol::Tcp && (has_moved || has_listened)
         });
         ports.map(|port| port.target_port)
     }

@@ -11,6 +11,8 @@ const NOT_LABELS: &[&str] = &[
     "skep.rpm",
     "skep.tar.gz",
     "skep.domains",
+    // No container keeps it.
+    "skep.start-script",
     "skep.downloads",
     "skep.cache.v1",
     "skep.cluster.v1",

@@ -112,6 +112,7 @@ fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static
         }
         (Some(Outcome::Superseded), _) => SUPERSEDED,
         (None, Some(Phase::Fetching)) => ("deploying", Tone::Busy, "waits for the nodes to fetch its images"),
+        (None, Some(Phase::Closing)) => ("deploying", Tone::Busy, "closes its database to clients, for the dump"),
         (None, Some(Phase::BackingUp(_))) => ("deploying", Tone::Busy, "waits for the backup of its volumes"),
         (None, Some(Phase::Restoring(_))) if number == 1 => {
             ("deploying", Tone::Busy, "waits for its copy of the backup")

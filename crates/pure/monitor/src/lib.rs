@@ -37,4 +37,5 @@ pub mod volumes;
 pub use history::{Chart, History, Span};
 pub use metrics::{Metrics, series_of};
 
+pub use services::row_of_service;
 pub use traffic::RouteTraffic;

@@ -3,7 +3,7 @@
 use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;
 use skep_model::backup::{IMAGES, LOADER_LABEL, StepState, subject};
-use skep_model::overview::{JobRow, RecoveryRow};
+use skep_model::overview::{JobRow, RecoveryRow, StartProof};
 use skep_store::View;
 
 use crate::runs;
@@ -46,6 +46,10 @@ pub fn row(view: &View, now: Timestamp) -> Option<RecoveryRow> {
             let reason = shown.finding.map(|finding| format!(" {}", finding.says)).unwrap_or_default();
             let sentence = format!("{} runs {} of {} tasks.{reason}", shown.name, shown.running, shown.desired);
             if shown.lacks_data { &mut row.stuck } else { &mut row.starting }.push(sentence);
+        } else if is_meant_to_run && shown.start != StartProof::Passed {
+            let reason = shown.finding.map(|finding| format!(" {}", finding.says)).unwrap_or_default();
+            let list = if shown.start == StartProof::Failed { &mut row.stuck } else { &mut row.starting };
+            list.push(format!("{} runs, but does not serve yet.{reason}", shown.name));
         }
     }
     Some(row)

@@ -51,6 +51,11 @@ pub fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> 
     rows.collect()
 }
 
+/// The row of one service, apart from any deploy of its stack.
+pub fn row_of_service(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
+    service_row(view, service, None, now)
+}
+
 /// Empty if the service belongs to no stack.
 pub(crate) fn stack_of(service: &Service) -> &str {
     service.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
@@ -122,6 +127,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         failing,
         lacks_data,
         automation: skep_control::automation::describe(view, service),
+        start: skep_control::visits::start_proof(view, service, now),
     };
     if view.is_stopped(&service.id) {
         let health = health::of_stopped(view, service);

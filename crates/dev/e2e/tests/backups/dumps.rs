@@ -1,4 +1,4 @@
-//! Hooks that hold nothing, and the manual's recipes for PostgreSQL and MariaDB.
+//! Hooks that hold nothing, and hooks of a user's own for PostgreSQL and MariaDB. The gallery has skep's dumps.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;
@@ -6,7 +6,17 @@ use skep_e2e::database::image;
 use crate::backups::swarm::Swarm;
 use crate::deploy::project::Project;
 
-const MANUAL: &str = include_str!("../../../../../docs/howto/backing-up-volumes.md");
+/// The labels that the manual of 0.3.0 has advised.
+const POSTGRES_RECIPE: &str = r#"    labels:
+      skep.backup.hook: pg_dumpall -U $${POSTGRES_USER:-postgres} --clean --if-exists
+      skep.backup.hook.load: >-
+        user=$${POSTGRES_USER:-postgres};
+        sed -E "1,/^.connect/{/^(DROP ROLE IF EXISTS|CREATE ROLE) .?$$user.?;/d}" |
+        psql -U $$user -d postgres -v ON_ERROR_STOP=1"#;
+const MARIADB_RECIPE: &str = "    labels:
+      skep.backup.hook: >-
+        MYSQL_PWD=$$MARIADB_ROOT_PASSWORD mariadb-dump -u root --all-databases --single-transaction --routines --events
+      skep.backup.hook.load: MYSQL_PWD=$$MARIADB_ROOT_PASSWORD mariadb -u root";
 
 /// The server's script sets a new database up behind a closed port and fills it, as the official images do.
 const POSTGRES: &str = "
@@ -32,14 +42,11 @@ const MARIADB_IMAGE: &str = r"
     for folder in /usr/share/mysql /usr/share/mariadb; do [ ! -e $folder ] || cp -r --parents $folder root; done
     tar -cC root . | docker import -c 'EXPOSE 3306' - mariadb:debian";
 
-/// Deploys a database with the manual's labels for `tool`, changes it after a backup, and restores it. `client` takes
-/// a statement.
-fn check_recipe(swarm: &Swarm, tool: &str, settings: &str, server: &str, client: &str) {
-    let recipe = MANUAL.split("\n\n").find(|block| block.starts_with("    labels:") && block.contains(tool));
+/// Deploys a database with these labels, changes it after a backup, and restores it. `client` takes a statement.
+fn check_recipe(swarm: &Swarm, recipe: &str, settings: &str, server: &str, client: &str) {
     let compose = format!(
         "volumes: {{data: }}\nservices:\n  db:\n    <<: {{{settings}}}\n    command: sh -e /server\n    \
-         volumes: ['data:/data', './server:/server:ro']\n{}",
-        recipe.expect("the manual has a recipe")
+         volumes: ['data:/data', './server:/server:ro']\n{recipe}"
     );
     swarm.set_target("$PWD/target");
     let shop = Project::new(swarm, "shop", &compose);
@@ -66,14 +73,14 @@ fn the_recipe_for_postgresql_brings_back_exactly_the_rows_of_the_dump() {
     swarm.lab.docker_with_input(1, &["import", "-c", "EXPOSE 5432", "-", image::NAME], &archive).ok();
     let variables = format!("[PGDATA=/data, PGHOST=127.0.0.1, 'PATH={}/bin:/bin']", image::installation().display());
     let settings = format!("image: '{}', user: '{}', environment: {variables}", image::NAME, image::USER);
-    check_recipe(&swarm, "pg_dumpall", &settings, POSTGRES, "psql -U postgres shop -Atc");
+    check_recipe(&swarm, POSTGRES_RECIPE, &settings, POSTGRES, "psql -U postgres shop -Atc");
 }
 
 #[test]
 fn the_recipe_for_mariadb_brings_back_exactly_the_rows_of_the_dump() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
     swarm.sh(MARIADB_IMAGE).ok();
-    check_recipe(&swarm, "mariadb-dump", "image: 'mariadb:debian'", MARIADB, "mariadb shop -Ne");
+    check_recipe(&swarm, MARIADB_RECIPE, "image: 'mariadb:debian'", MARIADB, "mariadb shop -Ne");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod census;
 mod cost;
 mod data;
+mod lives;
 mod releases;
 mod swarm;
 mod website;

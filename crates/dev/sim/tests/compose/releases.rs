@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use skep_control::visits::start_proof;
+use skep_model::overview::StartProof;
 use skep_model::stack::Outcome;
 
 use crate::website::{CART, FRONT_PAGE, IMAGE, Website};
@@ -174,4 +176,70 @@ fn a_rollback_ends_only_when_the_slow_old_version_serves_again() {
     let mut website = deployed(&compose(IMAGE));
     assert_rolled_back(&website.deploy(&compose("broken")), "failed");
     assert_eq!(website.get(FRONT_PAGE), 200);
+}
+
+#[test]
+fn a_rollback_by_hand_sends_no_visitor_to_a_task_that_is_still_starting() {
+    let mut website = deployed(&only(site(json!({"DELAY": "12"}))));
+    assert_eq!(website.deploy(&only(site(json!({})))), Outcome::Deployed);
+    let newer = website.serving("web");
+    website.visit(&[FRONT_PAGE], OFTEN);
+    assert_eq!(website.roll_back(), Outcome::Deployed);
+    assert_ne!(website.serving("web"), newer);
+    assert_no_visitor_got_an_error(&website);
+}
+
+#[test]
+fn every_published_port_that_has_served_must_serve_again() {
+    let compose = |delay: &str| {
+        let mut web = server(json!({"EARLY_PORT": "22", "DELAY": delay}));
+        web["ports"] = json!(["222:22", "3000:8080"]);
+        only(web)
+    };
+    let mut website = deployed(&compose("0"));
+    website.pass(Duration::from_secs(30));
+    assert_rolled_back(&website.deploy(&compose(NEVER)), "Nothing listens on 8080 ");
+}
+
+#[test]
+fn a_port_that_the_old_task_had_too_is_no_mistake_and_a_writers_new_image_gets_its_whole_deadline() {
+    let compose = |image: &str, delay: &str| {
+        let mut web = server(json!({"EARLY_PORT": "22", "DELAY": delay}));
+        (web["image"], web["volumes"]) = (json!(image), json!(["/data"]));
+        web["deploy"]["labels"] = json!({"skep.http": "http://shop.test"});
+        only(web)
+    };
+    let mut website = deployed(&compose(IMAGE, "0"));
+    assert_eq!(website.deploy(&compose(IMAGE, "100")), Outcome::Deployed);
+    assert_eq!(website.deploy(&compose(&format!("{IMAGE}:2"), "300")), Outcome::Deployed);
+}
+
+#[test]
+fn a_restarted_site_is_back_only_when_it_serves() {
+    let mut web = site(json!({"DELAY": "12"}));
+    web["restart"] = json!("always");
+    let mut website = deployed(&only(web));
+    website.swarm.crash("web");
+    for (seconds, expected) in [(0, StartProof::Pending), (10, StartProof::Pending), (10, StartProof::Passed)] {
+        website.pass(Duration::from_secs(seconds));
+        let view = website.swarm.view();
+        assert_eq!(
+            start_proof(view, view.service_named("shop_web").expect("it is deployed"), website.swarm.now),
+            expected
+        );
+    }
+}
+
+#[test]
+fn the_start_period_of_a_health_check_does_not_excuse_a_wrong_answer() {
+    let compose = |status: &str| {
+        let mut web = server(json!({"STATUS": status}));
+        web["healthcheck"] = json!({"test": "true", "start_period": "5m"});
+        web["deploy"]["labels"] = json!({"skep.http": "http://shop.test"});
+        only(web)
+    };
+    let mut website = deployed(&compose("200"));
+    let begun = website.swarm.now;
+    assert_rolled_back(&website.deploy(&compose("500")), "status 500");
+    assert!(website.swarm.now.since(begun) < Duration::from_secs(30));
 }

@@ -45,6 +45,8 @@ pub(crate) struct Swarm {
     pub(crate) now: Timestamp,
     /// Every task fails on this node.
     pub(crate) failing_node: Option<NodeId>,
+    /// New tasks never pass their health check.
+    pub(crate) stays_starting: bool,
     /// `--monitor` of the deploys.
     pub(crate) monitor: Option<Duration>,
     /// Allocations in the decisions so far.
@@ -70,6 +72,7 @@ impl Swarm {
             timers: Timers::default(),
             now,
             failing_node: None,
+            stays_starting: false,
             monitor: None,
             leaders_allocations: 0,
         };
@@ -175,7 +178,15 @@ impl Swarm {
                 Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
                     for query in queries.into_keys() {
                         let volume = query.image.to_string().contains("postgres").then(|| DATABASE_FOLDER.to_owned());
-                        let found = FoundImage { volumes: Vec::from_iter(volume), ..FoundImage::default() };
+                        let database_variables = match query.image.tag.as_deref().filter(|_| volume.is_some()) {
+                            Some("17") => vec!["PG_MAJOR=17".to_owned(), format!("PGDATA={DATABASE_FOLDER}")],
+                            Some("18") => {
+                                vec!["PG_MAJOR=18".to_owned(), "PGDATA=/var/lib/postgresql/18/docker".to_owned()]
+                            }
+                            Some(_) | None => Vec::new(),
+                        };
+                        let found =
+                            FoundImage { volumes: Vec::from_iter(volume), database_variables, ..FoundImage::default() };
                         facts.images.insert(query, Ok(found));
                     }
                 }
@@ -307,9 +318,12 @@ impl Swarm {
                     TaskState::Complete if image.starts_with("slow-on-workers") && node.id != node_id(1) => {
                         TaskState::Running
                     }
+                    TaskState::Running if self.stays_starting => TaskState::Starting,
                     desired => desired.min(TaskState::Shutdown),
                 };
-                let container = image.starts_with(crate::website::IMAGE).then(|| ContainerStatus {
+                let has_container = image.starts_with(crate::website::IMAGE) || image.starts_with("mariadb");
+                let container = has_container.then(|| ContainerStatus {
+                    pid: 1,
                     container_id: task.id.to_string(),
                     exposed_port: Some(crate::website::EXPOSED_PORT),
                     ..ContainerStatus::default()

@@ -4,6 +4,7 @@
 //!
 //! - `PORTS`: where it listens, instead of [`EXPOSED_PORT`];
 //! - `DELAY`: the seconds until it listens;
+//! - `EARLY_PORT`: a port on which it listens without that delay;
 //! - `STATUS`: its answer to every request, instead of 200;
 //! - `CART`: its answer to [`CART`] alone;
 //! - `WITHOUT_BACKEND`: its answer while the service `app` does not listen.
@@ -11,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_access::Consent;
+use skep_access::{Consent, Intent, StackRollback};
 use skep_control::visits::{Order, Report, Sites, Visitor};
 use skep_model::explain::Listener;
 use skep_model::overview::{Health, each};
@@ -88,6 +89,17 @@ impl Website {
     /// Deploys a Compose file, and lets time pass until the deploy has ended.
     pub(crate) fn deploy(&mut self, compose: &str) -> Outcome {
         self.swarm.submit(compose, Consent::default(), false).expect("the deploy is admitted");
+        self.finish()
+    }
+
+    /// Returns to the previous revision, and lets time pass until that has ended.
+    pub(crate) fn roll_back(&mut self) -> Outcome {
+        self.swarm
+            .write(&Intent::RollBackStack(StackRollback { stack: STACK.into(), ..StackRollback::default() }), false);
+        self.finish()
+    }
+
+    fn finish(&mut self) -> Outcome {
         let begun = self.swarm.now;
         loop {
             self.pass(STEP);
@@ -161,13 +173,16 @@ impl Website {
 
     fn open_ports(&self, task: &Task) -> Vec<u16> {
         let delay = Duration::from_secs(number(task, "DELAY").unwrap_or(0).into());
-        if task.status.state != TaskState::Running || self.swarm.now.since(task.status.at) < delay {
+        if task.status.state != TaskState::Running {
             return Vec::new();
         }
-        match variable(task, "PORTS") {
+        let mut ports = match variable(task, "PORTS") {
+            _ if self.swarm.now.since(task.status.at) < delay => Vec::new(),
             Some(ports) => ports.split(' ').map(|port| port.parse().expect("a port")).collect(),
             None => vec![EXPOSED_PORT],
-        }
+        };
+        ports.extend(number(task, "EARLY_PORT"));
+        ports
     }
 
     /// Returns `None` if the connection is refused.

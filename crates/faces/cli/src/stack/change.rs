@@ -117,7 +117,7 @@ impl Change {
     }
 
     /// Prints the plan, makes the change from the plan's state or from `basis`, and returns the exit code.
-    pub(super) async fn carry_out(&self, api: &Api, basis: Option<&str>, flags: WaitFlags) -> anyhow::Result<u8> {
+    pub(super) async fn carry_out(mut self, api: &Api, basis: Option<&str>, flags: WaitFlags) -> anyhow::Result<u8> {
         let plan = self.plan(api).await?;
         warn(&plan.warnings);
         if flags.quiet {
@@ -127,8 +127,10 @@ impl Change {
         } else {
             to_stdout(&[vec![Line::default()], words::plan(&plan), vec![Line::default()]].concat());
         }
-        if self.asks {
+        let lacks_yes = plan.data.needs_confirmation && self.parameters.iter().all(|(name, _)| *name != "yes");
+        if self.asks || lacks_yes {
             crate::consent::ask()?;
+            self.parameters.extend(lacks_yes.then(|| ("yes", "1".to_owned())));
         }
         // With another basis the change will be refused.
         if basis.is_none_or(|basis| basis == plan.basis) {

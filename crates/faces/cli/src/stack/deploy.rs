@@ -73,8 +73,8 @@ pub struct DeployFlags {
     /// Take no backup of the protected volumes before a migration or a new image, only afterwards
     #[arg(long)]
     no_backup: bool,
-    /// Ask no question, which is the default. A refusal names the consent that it needs
-    #[arg(short, long, hide = true)]
+    /// Do not ask before a database's data is moved to a new major version
+    #[arg(short, long)]
     yes: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -132,6 +132,7 @@ pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8>
     }
     let builds = flags.build || !flags.dry_run;
     let mut change = Box::pin(read(api, &flags.input, &flags.follow, builds, Form::of(flags.wait))).await?;
+    change.parameters.extend(flags.yes.then(|| ("yes", "1".to_owned())));
     change.parameters.extend(flags.no_backup.then(|| ("no-backup", "1".to_owned())));
     change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
     if flags.dry_run {

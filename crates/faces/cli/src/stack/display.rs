@@ -65,6 +65,15 @@ impl Display {
         }
     }
 
+    /// Prints a line of a task's output, above the live region.
+    pub(super) fn show_output(&mut self, text: &str) {
+        if self.form == Form::Live {
+            output::replace(&mut self.shown, Vec::new());
+            output::to_stderr(&[Line::text(text)]);
+        }
+        self.log(text);
+    }
+
     /// Draws the live region, if the form is live.
     pub(super) fn draw(&mut self, rows: &[Row], footer: &str) {
         if self.form != Form::Live {

@@ -76,6 +76,12 @@ impl Seen {
         Some(Line::text(&format!("The backup before this deploy took {seconds:.0} s. --no-backup spares that wait.")))
     }
 
+    /// The names of the services whose tasks the deploy waits for.
+    pub(super) fn starting(&self) -> Vec<String> {
+        let rows = self.services.iter().map(|service| &service.progress);
+        rows.filter(|row| row.step == "starting").map(|row| row.name.clone()).collect()
+    }
+
     pub(super) fn rows(&self, now: f64) -> Vec<Row> {
         let row = |Service { progress, since, .. }: &Service| Row {
             name: progress.name.clone(),

@@ -1,5 +1,6 @@
 //! Watches the rollout of a revision until it ends. The leader deploys, so losing the watcher changes nothing.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -14,6 +15,7 @@ use super::seen::Seen;
 use super::{path, words};
 use crate::api::{Api, PATIENCE, is_temporary};
 use crate::output::{Line, to_stderr, to_stdout};
+use crate::start_log::StartLog;
 use crate::system;
 
 /// Exit code of a deploy whose end this program has not seen.
@@ -57,6 +59,7 @@ impl<'a> Watcher<'a> {
         let _reader = AbortOnDropHandle::new(tokio::spawn(read(self.api.clone(), stream, sender)));
         let mut display = Display::new(Form::of(self.flags));
         let mut seen = Seen::default();
+        let mut logs = BTreeMap::<String, StartLog>::new();
         let end = loop {
             let next = tokio::select! {
                 // Ctrl-C also ends `ssh`, which must not count as a lost connection.
@@ -77,6 +80,12 @@ impl<'a> Watcher<'a> {
             seen.new_lines(display.seconds()).iter().for_each(|line| display.log(line));
             if let Some(end) = seen.end.take() {
                 break Ok(end);
+            }
+            let starting = seen.starting();
+            logs.retain(|name, _| starting.contains(name));
+            for name in starting {
+                let lines = logs.entry(name.clone()).or_insert_with(StartLog::new).news(self.api, &name).await;
+                lines.iter().for_each(|text| display.show_output(&format!("{name} | {text}")));
             }
             display.draw(&seen.rows(display.seconds()), &seen.summary);
         };

@@ -17,6 +17,9 @@ pub(super) fn plan(plan: &StackPlan) -> Vec<Line> {
     lines.extend(data(&plan.data));
     lines.extend(services(&plan.services));
     lines.extend(plan.others.iter().map(|sentence| Line::text(&format!("  {sentence}"))));
+    if plan.revision == 1 {
+        lines.push(Line::text("  Unlike under Compose, files outside volumes are gone after a restart or a reboot."));
+    }
     lines
 }
 

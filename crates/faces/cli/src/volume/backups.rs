@@ -1,10 +1,11 @@
 //! `skep backup now`, `snapshots` and `restore`.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted, SnapshotList};
 use skep_model::backup::SWARM_STATE;
+use skep_model::overview::VolumeRow;
 
 use super::runs::{self, RUNS};
 use super::words::ListedSnapshot;
@@ -116,14 +117,15 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    async fn finish(&self, api: &Api, run_id: &str) -> anyhow::Result<()> {
+    /// Returns the volumes of the run, if it was awaited.
+    async fn finish(&self, api: &Api, run_id: &str) -> anyhow::Result<Vec<String>> {
         if self.detach {
             println!("{}", skep_model::text::plain(run_id));
-            return Ok(());
+            return Ok(Vec::new());
         }
         let run = runs::follow(api, run_id, self.quiet).await?;
         runs::results(&run).iter().for_each(|line| println!("{line}"));
-        runs::check(&run)
+        runs::check(&run).map(|()| run.jobs.into_iter().map(|job| job.volume).collect())
     }
 }
 
@@ -146,12 +148,12 @@ pub(crate) async fn back_up(api: &Api, arguments: BackupArgs) -> anyhow::Result<
     let started =
         request_backup(api, &BackupRequest { volumes, stack: stack.unwrap_or_default(), all, accept_smaller }).await?;
     consent::explain(&started.consequences);
-    let first = waiting.finish(api, &started.run_id).await;
+    let first = waiting.finish(api, &started.run_id).await.map(drop);
     if started.second_run_id.is_empty() {
         return first;
     }
     eprintln!("To the second target:");
-    first.and(waiting.finish(api, &started.second_run_id).await)
+    first.and(waiting.finish(api, &started.second_run_id).await.map(drop))
 }
 
 pub(crate) async fn list(api: &Api, arguments: SnapshotsArgs) -> anyhow::Result<()> {
@@ -194,6 +196,7 @@ pub(crate) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result
 
 /// A request with `dry_run` is shown first, and carried out if the user agrees.
 pub(super) async fn restore_as_asked(api: &Api, request: RestoreRequest, waiting: &Waiting) -> anyhow::Result<()> {
+    let is_of_path = !request.path.is_empty();
     let mut started = request_restore(api, &request).await?;
     consent::explain(&started.consequences);
     if request.dry_run {
@@ -203,5 +206,14 @@ pub(super) async fn restore_as_asked(api: &Api, request: RestoreRequest, waiting
         }
         started = request_restore(api, &RestoreRequest { dry_run: false, plan: started.plan, ..request }).await?;
     }
-    waiting.finish(api, &started.run_id).await
+    let restored = waiting.finish(api, &started.run_id).await?;
+    if restored.is_empty() || is_of_path {
+        return Ok(());
+    }
+    let volumes: Vec<VolumeRow> = api.get(super::VOLUMES).await?;
+    let users = volumes.into_iter().filter(|volume| restored.contains(&volume.name)).flat_map(|volume| volume.users);
+    let comeback = crate::comeback::await_services(api, users.map(|user| user.service_id).collect(), waiting.quiet);
+    comeback
+        .await
+        .context("the data is restored, but a service has not come back (`skep volume undo` reverses a restore)")
 }

@@ -9,6 +9,7 @@ use axum::http::Request;
 use futures_util::future::join_all;
 use skep_model::NodeId;
 use skep_model::explain::{Explanation, MAX_PROBED, TaskProbeReport, TaskProbeRequest};
+use skep_model::overview::ServiceRow;
 use skep_model::verdict::{HostAnswer, HostQuestion};
 use skep_monitor::stacks::{explain_absent, explain_deploy};
 use skep_os::clock::now;
@@ -27,6 +28,8 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/services/{id}/explain", Need::Read, explain)
             .manual(doc("Explains why a service is not as its spec asks.").returns::<Explanation>()),
+        get("/skep/services/{id}/state", Need::Read, state_of)
+            .manual(doc("Returns a service's state, and whether its newest tasks serve.").returns::<ServiceRow>()),
         post(skep_observer::QUESTION_PATH, Need::Admin, answer).forward(Forward::ToNamedNode).unaudited().manual(
             doc("Returns the TCP listeners of containers on this host, and its proxy's totals. The leader calls it.")
                 .takes::<HostQuestion>()
@@ -56,6 +59,11 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
         skep_monitor::leaderless::doubt_explanation(&mut explanation);
     }
     Ok(Json(explanation))
+}
+
+async fn state_of(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<ServiceRow>> {
+    let (view, service) = (state.node().view()?, state.node().service_inspect(&id)?);
+    Ok(Json(skep_monitor::row_of_service(&view, &service, now())))
 }
 
 async fn ask(state: &ServerState, node_id: &NodeId, request: &TaskProbeRequest) -> Result<TaskProbeReport> {

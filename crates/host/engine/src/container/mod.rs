@@ -242,6 +242,9 @@ pub struct MountRecord {
     pub read_only_non_recursive: bool,
     /// For a volume: the part of it that is mounted.
     pub subpath: String,
+    /// For a task's volume: a path at which the image has a newer file, which the volume covers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden_file: Option<String>,
 }
 
 /// Everything about a container, as stored in `containers/<id>/config.json`.

@@ -6,6 +6,7 @@ use std::time::Instant;
 use skep_image::{ImageError, ImageId, check_platform};
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::task::START_SCRIPT_LABEL;
 use skep_os::{locked, try_blocking};
 
 use super::merge::{command, merge};
@@ -44,7 +45,11 @@ impl Engine {
         merge(&mut config, &image.config);
         task.iter().for_each(|task| shipped::replace_volumes(&mut config, &task.shipped));
         let main = self.join_pod(task.as_ref(), &mut config)?;
-        let (path, args) = command(&config)?;
+        let (mut path, mut args) = command(&config)?;
+        if let Some(script) = task.as_ref().and_then(|_| config.labels.remove(START_SCRIPT_LABEL)) {
+            args.splice(0..0, ["-c".to_owned(), script, "sh".to_owned(), path]);
+            path = "sh".to_owned();
+        }
         normalize(&mut config);
         let mut warnings = self.validate(&config, &mut host_config)?;
         warnings.extend(warning);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use skep_model::task::NEEDS_LABEL;
 use tokio::task::JoinSet;
 
 use super::Engine;
@@ -22,6 +23,7 @@ const LONGEST_STOP: Duration = Duration::from_secs(60);
 pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 const COMPOSE_DEPENDS_ON: &str = "com.docker.compose.depends_on";
+const SWARM_SERVICE: &str = "com.docker.swarm.service.name";
 
 impl Engine {
     /// Stops every container, and starts no more. Tasks, and containers with a restart policy, are recorded as running:
@@ -69,7 +71,7 @@ fn stop_time(record: &ContainerRecord) -> Duration {
 }
 
 /// Containers that stop together, in order. A container stops after all that need it: those that share its namespaces,
-/// and those of its compose project that depend on its service.
+/// and those of its compose project or its stack that depend on its service.
 fn stop_order(records: &[Arc<ContainerRecord>]) -> Vec<Vec<Arc<ContainerRecord>>> {
     let mut left: Vec<Arc<ContainerRecord>> = records.to_vec();
     let mut stop_order = Vec::new();
@@ -89,17 +91,24 @@ fn compose_service(project: &str, service: &str) -> String {
     format!("{project}/{service}")
 }
 
+fn swarm_service(name: &str) -> String {
+    format!("/{name}")
+}
+
 /// Names by which other containers may refer to this one.
 fn names(record: &ContainerRecord) -> Vec<String> {
     let label = |name: &str| record.config.labels.get(name);
     let service = label(COMPOSE_PROJECT).zip(label(COMPOSE_SERVICE)).map(|(p, s)| compose_service(p, s));
-    [record.id.to_string(), record.name.clone()].into_iter().chain(service).collect()
+    let of_task = label(SWARM_SERVICE).map(|name| swarm_service(name));
+    [record.id.to_string(), record.name.clone()].into_iter().chain(service).chain(of_task).collect()
 }
 
 /// Containers that this one needs, by any of their names.
 fn dependencies(record: &ContainerRecord) -> Vec<String> {
+    let of_task = record.config.labels.get(NEEDS_LABEL).into_iter().flat_map(|names| names.split(','));
+    let of_task = of_task.map(swarm_service);
     if let Some(pod) = record.pod() {
-        return pod.needs.clone();
+        return pod.needs.iter().cloned().chain(of_task).collect();
     }
     let host = &record.host_config;
     let namespaces = [&host.pid_mode, &host.ipc_mode].into_iter().filter_map(|mode| mode.strip_prefix("container:"));
@@ -107,7 +116,7 @@ fn dependencies(record: &ContainerRecord) -> Vec<String> {
     let label = |name: &str| record.config.labels.get(name).map_or("", String::as_str);
     let services =
         label(COMPOSE_DEPENDS_ON).split(',').filter_map(|need| need.split(':').next()).filter(|s| !s.is_empty());
-    joined.chain(services.map(|service| compose_service(label(COMPOSE_PROJECT), service))).collect()
+    joined.chain(services.map(|service| compose_service(label(COMPOSE_PROJECT), service))).chain(of_task).collect()
 }
 
 #[cfg(test)]
@@ -148,6 +157,16 @@ mod tests {
             inside,
         ];
         assert_eq!(names_of(&records), [vec!["app-web-1", "inside"], vec!["app-api-1", "vpn"], vec!["app-db-1"]]);
+    }
+
+    #[test]
+    fn a_stacks_tasks_stop_before_those_that_they_need() {
+        let task = |service: &str, needs: &str| {
+            let labels = [(SWARM_SERVICE, service), (NEEDS_LABEL, needs)].map(|(k, v)| (k.to_owned(), v.to_owned()));
+            record(&format!("{service}.1"), |r| r.config.labels.extend(labels))
+        };
+        let records = [task("db", ""), task("web", "api,db"), task("api", "db")];
+        assert_eq!(names_of(&records), [["web.1"], ["api.1"], ["db.1"]]);
     }
 
     #[test]

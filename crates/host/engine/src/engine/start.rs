@@ -169,6 +169,7 @@ impl Engine {
         for mount in &record.mounts {
             mounts.push(self.mount(record, mount, &graph.merged).await?);
         }
+        self.note_hidden_files(container, record, &graph.merged).await?;
         self.add_pod_mounts(record, &mut mounts);
         self.add_shared_shm(record, &mut mounts)?;
         let files = locked(&container.task_files).clone();
@@ -227,6 +228,20 @@ impl Engine {
             ))),
         })
         .await
+    }
+
+    /// Records the volumes of a task that cover newer files of its image.
+    async fn note_hidden_files(&self, container: &Container, record: &ContainerRecord, merged: &Path) -> Result<()> {
+        for (index, mount) in record.mounts.iter().enumerate().filter(|_| record.task.is_some()) {
+            let is_filled = mount.kind == "volume" && mount.subpath.is_empty() && !mount.mode.contains("nocopy");
+            let Some(volume) = self.inner.volumes.inspect(&mount.name).ok().filter(|_| is_filled) else { continue };
+            let image = Populate { rootfs: merged.to_owned(), target: PathBuf::from(&mount.destination) };
+            let find = move || crate::volume::hidden::first_hidden(&image, &volume.mountpoint, volume.created_at);
+            if let Some(path) = skep_os::blocking(find).await {
+                container.update(|r| r.mounts[index].hidden_file = Some(path.to_string_lossy().into_owned()))?;
+            }
+        }
+        Ok(())
     }
 
     async fn mount(&self, record: &ContainerRecord, mount: &MountRecord, merged: &Path) -> Result<SpecMount> {

@@ -17,6 +17,7 @@ mod error;
 mod files;
 mod fill;
 pub(crate) mod gate;
+pub(crate) mod hidden;
 mod local;
 pub(crate) mod open_files;
 mod put_back;

@@ -101,7 +101,7 @@ impl ImageStore {
             let of_linux = platforms.iter().filter(|platform| platform.os == "linux");
             let architectures =
                 of_linux.map(|platform| &platform.architecture).chain([&file.architecture]).cloned().collect();
-            LookedUp { digest, volumes: file.volumes(), architectures }
+            LookedUp { digest, volumes: file.volumes(), database_variables: file.database_variables(), architectures }
         };
         if let Ok(image) = self.image(top.digest.as_str()) {
             return Ok(describe(&image.file));
@@ -127,7 +127,12 @@ impl ImageStore {
         let image = state.image(state.named(&key)?)?;
         let mut names = state.names_of(&image.id).filter(|name| name.name() == reference.name());
         let digest = key.digest.or_else(|| names.find_map(|name| name.digest.clone()));
-        Some(LookedUp { digest, volumes: image.file.volumes(), architectures: Vec::new() })
+        Some(LookedUp {
+            digest,
+            volumes: image.file.volumes(),
+            database_variables: image.file.database_variables(),
+            architectures: Vec::new(),
+        })
     }
 
     /// `POST /auth`: checks credentials with the registry that they name. Returns Docker's status text.

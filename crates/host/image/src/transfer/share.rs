@@ -53,6 +53,7 @@ impl ImageStore {
             tagged: image.kept.last_tagged.unwrap_or_default(),
             is_built: image.kept.built,
             volumes: image.file.volumes(),
+            database_variables: image.file.database_variables(),
             id: image.id,
         })
     }

@@ -6,6 +6,7 @@ use skep_model::automation::cron::{Cron, Timetable};
 use skep_model::automation::placement::PlacementRules;
 use skep_model::automation::scale::{self, Scale};
 use skep_model::automation::{Feature, is_asked_for, other_tools};
+use skep_model::backup::policy::asks_for_dump;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::settings::{OTHER_TOOLS, Settings};
 use skep_routes::rule::Rule;
@@ -48,6 +49,14 @@ pub(crate) fn needing_its_format(view: &View, mut admitted: Admitted) -> Admitte
     };
     if view.needs().workers < Format::RESOURCES && admitted.batch.changes.iter().any(switches_on) {
         admitted.batch = admitted.batch.needing_on_workers(Format::RESOURCES);
+    }
+    let has_dump = |change: &Change| match change {
+        Change::CreateService(service) => asks_for_dump(&service.spec),
+        Change::SetServiceSpec { spec, .. } => asks_for_dump(spec),
+        _ => false,
+    };
+    if admitted.batch.changes.iter().any(has_dump) {
+        admitted.batch = admitted.batch.needing(Format::FOURTH);
     }
     let scales_by_memory = |change: &Change| match change {
         Change::CreateService(service) => service.spec.labels.contains_key(scale::MEMORY_LABEL),

@@ -177,7 +177,7 @@ impl Swarm {
                     let found = if name.contains("lost") {
                         Err(crate::MissingImage::NotFound("not found".into()))
                     } else {
-                        Ok(FoundImage { digest, volumes, architectures: Vec::new() })
+                        Ok(FoundImage { digest, volumes, ..FoundImage::default() })
                     };
                     facts.images.insert(query, found);
                     self.resolved.push(name);

@@ -460,8 +460,14 @@ impl TaskMachine {
             Some(reported) if started.anonymous_volumes.is_empty() => reported.anonymous_volumes.clone(),
             Some(_) | None => started.anonymous_volumes.clone(),
         };
-        self.task.status.container =
-            Some(ContainerStatus { container_id, pid: started.pid, exit_code: 0, exposed_port, anonymous_volumes });
+        self.task.status.container = Some(ContainerStatus {
+            container_id,
+            pid: started.pid,
+            exit_code: 0,
+            exposed_port,
+            anonymous_volumes,
+            hidden_files: started.hidden_files,
+        });
         self.task.status.host_ports = host_ports(started.host_ports);
         self.task.status.addresses = started.addresses;
         if started.has_health_check || self.pod.is_some() {

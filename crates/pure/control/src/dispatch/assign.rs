@@ -90,7 +90,7 @@ impl<'a> Assigner<'a> {
         set.tunnel_keys.extend(anywhere::keys(self.view).map(|keys| (HOSTS_VNI, keys.clone())));
         for task in self.view.tasks_of_node(node_id) {
             if task.status.state >= TaskState::Assigned {
-                set.tasks.insert(task.id.clone(), crate::architectures::for_its_node(self.view, task));
+                set.tasks.insert(task.id.clone(), super::task_for_host::complete(self.view, task));
             }
         }
         self.add_networks(node_id, &mut set);

@@ -13,6 +13,7 @@ mod pod_inputs;
 mod proxy_secrets;
 mod records;
 mod sessions;
+mod task_for_host;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use skep_model::assignment::{AssignmentSet, EndpointRecord, Endpoints, ServiceRecord, Services};
 use skep_model::node::NodeState;
 use skep_model::proxy::EAST_WEST_LABEL;
-use skep_model::service::{PublishMode, Service};
+use skep_model::service::{Mode, PublishMode, Service};
 use skep_model::shared_map::{self, differences, union};
 use skep_model::task::Task;
 use skep_model::template::{Context, NodeFacts, expand};
@@ -175,7 +175,23 @@ fn hostname(view: &View, task: &Task) -> Option<String> {
 /// Whether a task may receive new connections: it runs (with a health check that means it is healthy), it should not
 /// stop, and its host is not down.
 fn is_serving(view: &View, task: &Task) -> bool {
-    task.can_serve()
+    (task.can_serve() || stands_in(view, task))
         && task.is_wanted()
         && task.node_id.as_ref().and_then(|id| view.node(id)).is_some_and(|n| n.status.state != NodeState::Down)
+}
+
+/// Whether a site's only task gets visitors before it is healthy, because its predecessor was ended as unhealthy. A
+/// maintenance page fails many health checks, and the admin must get in to turn it off.
+fn stands_in(view: &View, task: &Task) -> bool {
+    let is_only = |service: &&Arc<Service>| service.spec.mode == (Mode::Replicated { replicas: 1 });
+    if !task.is_becoming_healthy() || task.is_on_probation || view.service(&task.service_id).filter(is_only).is_none() {
+        return false;
+    }
+    let is_unhealthy = |other: &Task| other.status.error.contains(skep_model::task_error::UNHEALTHY);
+    let earlier = || view.tasks_of_service(&task.service_id).filter(|other| other.id != task.id && other.has_run());
+    let judged = earlier().filter(|other| other.ran_since.is_some() || is_unhealthy(other));
+    !earlier().any(|other| view.is_up(other))
+        && judged
+            .max_by_key(|other| other.meta.created_at)
+            .is_some_and(|last| last.spec_version == task.spec_version && is_unhealthy(last))
 }

@@ -18,6 +18,7 @@ mod reap;
 mod replicated;
 mod restart;
 mod slot;
+pub(crate) mod start_order;
 mod stop;
 mod update;
 mod workload;

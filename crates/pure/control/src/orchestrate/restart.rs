@@ -10,7 +10,7 @@ use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, T
 use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};
-use super::{ServiceReconciler, TaskStart, fence, goal, is_over};
+use super::{ServiceReconciler, TaskStart, fence, goal, is_over, start_order};
 use crate::census::{is_failed_one_shot, is_migration, is_retried, is_rolled_back_job, may_keep};
 use crate::plan::Plan;
 use crate::stacks::may_try_again;
@@ -98,7 +98,7 @@ impl ServiceReconciler<'_> {
             let delay = policy.delay.unwrap_or(DEFAULT_RESTART_DELAY);
             // The first task of a new template is not a restart, whatever ended in the slot before.
             let restart = old.spec_version == service.spec_version;
-            if delay.is_zero() {
+            if delay.is_zero() && !start_order::awaits_dependency(self.plan.view(), service) {
                 TaskStart { restart, ..TaskStart::at_once() }
             } else {
                 let start_after = self.plan.now().plus(delay);
@@ -168,7 +168,8 @@ impl ServiceReconciler<'_> {
             // displaced while it was waiting for it.
             let key = SlotKey::of(task).filter(|_| self.fenced);
             let lingers = key.and_then(|key| fence::lingering(self.plan, service, &key)).map(|(at, _)| at);
-            match waits_until(self.plan, service, task).max(lingers) {
+            let in_order = start_order::waits_until(self.plan, service, task);
+            match waits_until(self.plan, service, task).max(lingers).max(in_order) {
                 Some(at) if at > self.plan.now() => self.plan.wake(at),
                 Some(_) | None => self.desire(&task.id, goal(service)),
             }

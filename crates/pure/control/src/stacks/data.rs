@@ -10,7 +10,7 @@ use skep_model::task::TaskState;
 use skep_store::{Change, View};
 
 use super::lookup::service_of;
-use super::{Next, enter};
+use super::{Next, conversion, enter};
 use crate::ctx::IdSource;
 use crate::held::{is_of_other, returning_to};
 use crate::plan::Plan;
@@ -33,10 +33,32 @@ pub(super) fn begin(
             let work = Work::Backup(volumes_at_risk(view, wanted)?);
             (BackupRun { is_extra: true, ..BackupRun::new(work, true) }, Phase::BackingUp)
         }
+        DataStep::Convert(conversions) => {
+            if rollout.phase != Phase::Closing {
+                *rollout = enter(wanted.number, Phase::Closing, plan.now());
+            }
+            if let Some(next) = conversion::close(plan, view, wanted, conversions, rollout.since, ids) {
+                return Some(next);
+            }
+            let mut names = protected_volumes(view, &wanted.stack);
+            names.extend(conversions.keys().cloned());
+            (BackupRun { is_extra: true, ..BackupRun::new(Work::Backup(names), true) }, Phase::BackingUp)
+        }
     };
+    start(plan, view, run, phase, rollout, ids)
+}
+
+fn start(
+    plan: &mut Plan,
+    view: &View,
+    run: BackupRun,
+    phase: fn(String) -> Phase,
+    rollout: &mut Rollout,
+    ids: &mut dyn IdSource,
+) -> Option<Next> {
     let name = base36_25(ids.next_id());
     plan.push(view.put(Resource::new(&name, run)));
-    *rollout = enter(wanted.number, phase(name), plan.now());
+    *rollout = enter(rollout.revision, phase(name), plan.now());
     Some(Next::Wait)
 }
 
@@ -47,7 +69,14 @@ fn volumes_at_risk(view: &View, wanted: &Revision) -> Option<BTreeSet<String>> {
 }
 
 /// Returns `None` once every volume has its result. The deploy does not wait for the swarm's state and images.
-pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str) -> Option<Next> {
+pub(super) fn follow(
+    plan: &mut Plan,
+    view: &View,
+    wanted: &Revision,
+    run: &str,
+    rollout: &mut Rollout,
+    ids: &mut dyn IdSource,
+) -> Option<Next> {
     let fail = |reason: String| Some(Next::Fail(Failure { service: String::new(), task: None, reason }));
     let Some(run) = view.get::<BackupRun>(run) else {
         return fail("the work on the stack's volumes was interrupted; try again".to_owned());
@@ -58,6 +87,9 @@ pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str)
             true => {
                 let reasons = BTreeSet::from_iter(run.status.failures.values().map(String::as_str));
                 format!("the restore of its volumes failed: {}", Vec::from_iter(reasons).join("; "))
+            }
+            false if matches!(wanted.data_step, DataStep::Convert(_)) => {
+                format!("the backup of {name} for the new major version failed: {reason}")
             }
             false => format!(
                 "the backup of {name} before the deploy failed: {reason}. `skep deploy --no-backup` does without it"
@@ -71,14 +103,21 @@ pub(super) fn follow(plan: &mut Plan, view: &View, wanted: &Revision, run: &str)
         JobResult::Saved { snapshot, .. } => Some((name.to_owned(), snapshot.clone())),
         JobResult::Restored | JobResult::Tidied { .. } => None,
     }));
-    if !snapshots.is_empty() {
-        let key = Revision::key(&wanted.stack, wanted.number);
-
-        let release = ReleaseBackup { target_since: run.status.target_since, snapshots };
-        let owner = Owner::Resource(ResourceKey::of::<Revision>(&key));
-        plan.push(view.put(Resource::new(&key, release).owned_by(Some(owner))));
+    if snapshots.is_empty() {
+        return None;
     }
-    None
+    let key = Revision::key(&wanted.stack, wanted.number);
+    let release = ReleaseBackup { target_since: run.status.target_since, snapshots: snapshots.clone() };
+    let owner = Owner::Resource(ResourceKey::of::<Revision>(&key));
+    plan.push(view.put(Resource::new(&key, release).owned_by(Some(owner))));
+    let DataStep::Convert(conversions) = &wanted.data_step else { return None };
+    match conversion::restorations(view, conversions, &snapshots) {
+        Ok(volumes) => {
+            let run = BackupRun::new(Work::Restore { volumes, node: None }, true);
+            start(plan, view, run, Phase::Restoring, rollout, ids)
+        }
+        Err(reason) => fail(reason),
+    }
 }
 
 /// Records that a rollback has put its data in place. The newer release's migrations go at once, so that the next
@@ -94,6 +133,13 @@ pub(super) fn note_swap(plan: &mut Plan, view: &View, stack: &str, status: &mut 
 
 /// Returns sentences on the data that a failed rollback has replaced. The newer release must not return to that.
 pub(super) fn replaced(revision: &Revision) -> Vec<String> {
+    if let DataStep::Convert(volumes) = &revision.data_step {
+        let way_back = format!("`skep stack rollback {} --with-data` returns to the old one", revision.stack);
+        return volumes
+            .keys()
+            .map(|name| format!("{name} has the files of the new major version: {way_back}."))
+            .collect();
+    }
     let DataStep::Restore(volumes) = &revision.data_step else { return Vec::new() };
     let describe = |name| format!("{name} has its old data: `skep volume undo {name}` brings the newer back.");
     let waiting = "The tasks of the newer release wait for the next deploy or rollback.".to_owned();

@@ -11,6 +11,7 @@
 //! `write` changes a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`.
 
 mod apply;
+mod conversion;
 mod data;
 mod dependencies;
 mod health;
@@ -27,7 +28,7 @@ mod write;
 
 use skep_model::Timestamp;
 use skep_model::resource::Stored;
-use skep_model::stack::{Ended, Failure, Origin, Outcome, Phase, Revision, Rollout, Stack, StackStatus};
+use skep_model::stack::{DataStep, Ended, Failure, Origin, Outcome, Phase, Revision, Rollout, Stack, StackStatus};
 use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
@@ -40,7 +41,8 @@ pub use self::images::{ImageOrders, images_in_use, kept_images};
 pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
 pub use self::proof::proof;
-pub(crate) use self::proof::{needs_probation, recovery_of, release_of};
+pub(crate) use self::proof::{needs_probation, recovery_of, recovery_proof, release_of};
+pub(crate) use self::rollback::keeps_new_image;
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::faults::Part;
@@ -131,11 +133,12 @@ fn step(
         Phase::Fetching => {
             fetch(plan, view, wanted, rollout.since).or_else(|| data::begin(plan, view, wanted, rollout, ids))
         }
-        Phase::BackingUp(run) | Phase::Restoring(run) => data::follow(plan, view, wanted, run),
+        Phase::Closing => data::begin(plan, view, wanted, rollout, ids),
+        Phase::BackingUp(run) | Phase::Restoring(run) => data::follow(plan, view, wanted, &run.clone(), rollout, ids),
         Phase::Applying | Phase::TakingBack { .. } => None,
     };
     let next = match rollout.phase.clone() {
-        Phase::Fetching | Phase::BackingUp(_) | Phase::Restoring(_) => prepared.unwrap_or_else(|| {
+        Phase::Fetching | Phase::Closing | Phase::BackingUp(_) | Phase::Restoring(_) => prepared.unwrap_or_else(|| {
             *rollout = enter(wanted.number, Phase::Applying, plan.now());
 
             apply::step(plan, view, dirty, wanted, rollout, ids)
@@ -149,7 +152,8 @@ fn step(
         Next::Wait => return,
         Next::End(outcome) => outcome,
         Next::Fail(failure)
-            if let Some(restored) = status.has_data_of.and_then(|it| view.revision(&wanted.stack, it)) =>
+            if let Some(restored) = status.has_data_of.and_then(|it| view.revision(&wanted.stack, it))
+                && matches!(restored.data_step, DataStep::Restore(_)) =>
         {
             Outcome::NotRestored { failure, left: data::replaced(restored) }
         }

@@ -11,6 +11,7 @@ use skep_store::View;
 use super::apply::closed_gates;
 use super::health::Health;
 use super::lookup::{in_order, service_of};
+use super::proof::{proof, recovery_proof};
 use crate::census::monitor;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,13 +85,14 @@ fn of_revision(view: &View, goal: &Revision, now: Timestamp, keeps_jobs: bool) -
         };
         let health = Health::in_revision(view, goal, service);
         let is_migration = entry.spec.mode.is_job() && goal.content.is_migration(name);
+        let doubt = match proof(view, service).or_else(|| recovery_proof(view, service)) {
+            Some(ProofState::Pending(reason)) => Some(reason),
+            Some(ProofState::Passed | ProofState::Failed { .. }) | None => None,
+        };
         let step = match health.meets(if is_migration { Condition::Completed } else { Condition::Healthy }) {
             false => Step::Starting,
-            true if matches!(super::proof::proof(view, service), Some(ProofState::Pending(reason)) if !reason.is_empty()) => {
-                Step::Starting
-            }
-            true if health.all_run_since.plus(monitor(&service.spec)) > now => Step::Monitored,
-            true if super::proof::is_proving(view, service) => Step::Monitored,
+            true if doubt.is_some_and(|reason| !reason.is_empty()) => Step::Starting,
+            true if doubt.is_some() || health.all_run_since.plus(monitor(&service.spec)) > now => Step::Monitored,
             true => Step::Done,
         };
         rows.push(ServiceProgress { name: name.to_owned(), step, ready: health.ready, wanted: health.wanted });

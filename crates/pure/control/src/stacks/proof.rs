@@ -50,8 +50,7 @@ pub(crate) fn recovery_of(view: &View, service: &Service) -> Option<Timestamp> {
 /// Returns whether a site that is rolled back serves again. Its tasks have run since `all_run_since`.
 pub(super) fn recovery(plan: &mut Plan, view: &View, service: &Service, all_run_since: Timestamp) -> ProofState {
     let Some(begun) = recovery_of(view, service) else { return ProofState::Passed };
-    let known = view.verdict(&service.id).and_then(|verdict| verdict.recovery.as_ref());
-    let wait = match known.filter(|known| known.begun == begun).map(|known| &known.state) {
+    let wait = match recovery_proof(view, service) {
         Some(ended @ (ProofState::Passed | ProofState::Failed { .. })) => return ended.clone(),
         Some(ProofState::Pending(_)) => patience(&service.spec),
         None => FIRST_WORD,
@@ -60,14 +59,16 @@ pub(super) fn recovery(plan: &mut Plan, view: &View, service: &Service, all_run_
     if is_over { ProofState::Passed } else { ProofState::Pending(String::new()) }
 }
 
+/// Returns the verdict on the rollback that is under way.
+pub(crate) fn recovery_proof<'a>(view: &'a View, service: &Service) -> Option<&'a ProofState> {
+    let recovery = view.verdict(&service.id)?.recovery.as_ref()?;
+    (Some(recovery.begun) == recovery_of(view, service)).then_some(&recovery.state)
+}
+
 /// Returns the verdict on the release that is under way.
 pub fn proof<'a>(view: &'a View, service: &Service) -> Option<&'a ProofState> {
     let release = view.verdict(&service.id)?.release.as_ref()?;
     (Some(release.begun) == release_of(view, service)).then_some(&release.state)
-}
-
-pub(super) fn is_proving(view: &View, service: &Service) -> bool {
-    matches!(proof(view, service), Some(ProofState::Pending(_)))
 }
 
 /// Whether a new task must answer the leader before it gets visitors. That needs an old task that serves meanwhile.
@@ -82,11 +83,11 @@ pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&
     };
     let stays =
         |task: &Arc<Task>| view.is_up(task) && task.spec_version != service.spec_version && Some(&task.id) != replaced;
-    view.service(&service.id)
-        .is_some_and(|stored| stored.spec_version == service.spec_version && release_of(view, stored).is_some())
+    let is_judged = |stored: &Service| release_of(view, stored).or_else(|| recovery_of(view, stored)).is_some();
+    view.service(&service.id).is_some_and(|stored| stored.spec_version == service.spec_version && is_judged(stored))
         && view.tasks_of_service(&service.id).any(stays)
-// Last, because it reads the whole stack.
-&& (is_served(service) || is_backend())
+        // Last, because it reads the whole stack.
+        && (is_served(service) || is_backend())
 }
 
 /// Whether the deploy need not wait for the service's verdict any longer. Its tasks have run since `all_run_since`.

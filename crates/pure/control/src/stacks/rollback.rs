@@ -15,10 +15,11 @@ use skep_store::{Change, View};
 
 use super::Next;
 use super::health::{Health, Watch};
-use super::lookup::{in_order, is_migrating, service_of};
+use super::lookup::{in_order, is_migrating, service_of, stack_of};
 use super::write::written_by_container;
 use super::write::{converge, written};
 use crate::ctx::IdSource;
+use crate::held::returning_to;
 use crate::plan::Plan;
 
 /// Time for which a service that the failed revision added is kept, so that a client can read its last lines.
@@ -58,6 +59,7 @@ pub(super) fn step(
     work.left.extend(replaced_volumes(view, failed).into_iter().map(|volume| {
         format!("The deploy may have replaced files in {volume}: `skep volume undo {volume}` brings them back.")
     }));
+    work.left.extend(returning_to(view, &failed.stack).into_iter().flat_map(super::data::replaced));
     let migrations = migrations_that_ran(view, failed, good);
     if work.left.is_empty() {
         return Next::End(Outcome::TakenBack { failure, migrations });
@@ -113,6 +115,18 @@ impl<'a> Rollback<'a> {
             }
             return false;
         }
+        // Only the new major version can read a converted database's files.
+        if let Some(moved) = returning_to(self.view, stack)
+            && let Some(conversion) = moved.data_step.conversion_of(name)
+        {
+            if live.is_some_and(|live| live.spec == conversion.offline)
+                && let Some(new) = moved.content.services.get(name)
+                && let Err(refused) = converge(self.plan, stack, &moved.content, &new.spec, self.ids)
+            {
+                self.left.push(format!("{name} cannot be opened to its clients: {refused}."));
+            }
+            return false;
+        }
         let Some(service) = live.filter(|live| live.spec == old.spec) else {
             return self.write(live.map(|live| &**live), &old.spec);
         };
@@ -140,7 +154,7 @@ impl<'a> Rollback<'a> {
 
     fn write(&mut self, live: Option<&Service>, old: &ServiceSpec) -> bool {
         let name = &old.name;
-        if live.is_some_and(|live| self.must_keep(live, old)) {
+        if live.is_some_and(|live| must_keep(self.view, self.failed, live, old)) {
             self.left.push(format!(
                 "{name} keeps its new image, which may have upgraded the files in its volumes. If the old image can \
                  read them, run `skep stack rollback {} {}`.",
@@ -168,25 +182,6 @@ impl<'a> Rollback<'a> {
         true
     }
 
-    /// Whether another image than the old one may have run on the service's data.
-    fn must_keep(&self, live: &Service, old: &ServiceSpec) -> bool {
-        let data = written(&old.task);
-        let mut tasks = self.view.tasks_of_service(&live.id);
-        !self.failed.takes_back_writers
-            && tasks.any(|task| {
-                let is_new_writer = |container: &ContainerSpec| {
-                    let is_same = |earlier: &ContainerSpec| earlier.image == container.image;
-                    !old.task.containers().any(is_same) && !written_by_container(container).is_disjoint(&data)
-                };
-                let was_let_start = task.node_id.is_some() && task.desired_state > TaskState::Ready;
-                let is_new = task.spec_version == live.spec_version;
-                is_new
-                    && was_let_start
-                    && task.status.state != TaskState::Rejected
-                    && task.spec.containers().any(is_new_writer)
-            })
-    }
-
     /// Removes the services that the good revision lacks, but for the migrations: they show what has run.
     fn remove_added(&mut self) {
         for service in self.view.services_of(&self.failed.stack) {
@@ -202,6 +197,30 @@ impl<'a> Rollback<'a> {
             }
         }
     }
+}
+
+/// Whether another image than the old one may have run on the service's data.
+fn must_keep(view: &View, failed: &Revision, live: &Service, old: &ServiceSpec) -> bool {
+    let data = written(&old.task);
+    let is_new_writer = |container: &ContainerSpec| {
+        let is_same = |earlier: &ContainerSpec| earlier.image == container.image;
+        !old.task.containers().any(is_same) && !written_by_container(container).is_disjoint(&data)
+    };
+    !failed.takes_back_writers
+        && view.tasks_of_service(&live.id).any(|task| {
+            let was_let_start = task.node_id.is_some() && task.desired_state > TaskState::Ready;
+            task.spec_version == live.spec_version
+                && was_let_start
+                && task.status.state != TaskState::Rejected
+                && task.spec.containers().any(is_new_writer)
+        })
+}
+
+/// Whether a failure of the deploy that is under way would leave the service as it is.
+pub(crate) fn keeps_new_image(view: &View, service: &Service) -> bool {
+    let Some(stack) = stack_of(service) else { return false };
+    let old = view.last_good(stack).and_then(|good| good.content.services.get(&service.spec.name));
+    view.coming_revision(stack).zip(old).is_some_and(|(coming, old)| must_keep(view, coming, service, &old.spec))
 }
 
 /// Returns the migrations that the failed revision has run, to their end or not.

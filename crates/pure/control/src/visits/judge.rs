@@ -7,12 +7,15 @@ use std::time::Duration;
 use skep_model::explain::{Finding, Topic};
 use skep_model::service::{Protocol, Service};
 use skep_model::task::Task;
+use skep_model::validate::update_deadline;
 use skep_model::verdict::{
     CHECK_LABEL, FaultSeverity, FaultSource, PageAnswer, ProofState, ReleaseProof, SiteFault, SiteVerdict,
 };
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
-use skep_store::View;
+use skep_routes::previews::PORT_LABEL;
+use skep_store::{Format, View};
 
+use super::comeback::{last_start, longest_start};
 use super::sight::{PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
 use super::sites::Site;
 use super::traffic::{Versions, Window};
@@ -21,14 +24,21 @@ use crate::explain::probes::{Target, unreachable};
 use crate::explain::ways;
 use crate::explain::words::{hosts, names};
 use crate::routing::takings;
-use crate::stacks::{SILENT_START, dependencies_ready_at, is_deployed, is_healthy, restarted_dependencies, rollout_of};
+use crate::stacks::{
+    SILENT_START, dependencies_ready_at, is_deployed, is_healthy, keeps_new_image, restarted_dependencies, rollout_of,
+};
 
 /// Time after which a site whose new tasks do not answer is down.
 const SLOW_START: Duration = Duration::from_secs(15);
-/// Times that a release gets: if its answer is wrong, if it may be warming up, and if it is plainly still starting.
+/// Time that a new task gets to start, if giving it up brings an earlier version back.
+const PATIENCE: Duration = Duration::from_mins(3);
+/// The same if it shows a mistake: by its answer, and by listening on an unknown port.
 const WRONG_ANSWER: Duration = Duration::from_secs(10);
-const WARMING_UP: Duration = Duration::from_secs(45);
-const LONG_START: Duration = Duration::from_mins(3);
+const WRONG_PORT: Duration = Duration::from_secs(45);
+/// Limit of the ports that a verdict remembers.
+const MAX_KNOWN_PORTS: usize = 100;
+/// From this port on the kernel chooses, so the next task listens on another.
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 pub(super) struct Case<'a> {
     pub(super) view: &'a View,
@@ -91,11 +101,21 @@ impl<'a> Case<'a> {
             };
             verdict.release = Some(ReleaseProof { begun, was_down, state });
         }
-        if let Some(begun) = self.recovery {
+        if let Some(begun) = self.recovery.or_else(|| self.unproven_start()) {
             verdict.recovery = Some(ReleaseProof { begun, was_down: false, state: self.prove(begun, window) });
         }
         self.withhold_domains(&mut verdict);
         verdict
+    }
+
+    /// Returns the time of the last start outside a deploy, until its tasks have served.
+    fn unproven_start(&self) -> Option<Timestamp> {
+        let is_outside = self.release.is_none() && rollout_of(self.view, self.service).is_none();
+        let started_at = last_start(self.view, self.service).filter(|_| is_outside)?;
+        match &self.before.recovery {
+            Some(known) if known.begun >= started_at => (known.state != ProofState::Passed).then_some(known.begun),
+            Some(_) | None => Some(started_at),
+        }
     }
 
     /// A first release that fails is not rolled back. So the domains that it took must return to their owner.
@@ -163,6 +183,14 @@ impl<'a> Case<'a> {
         };
         let published = BTreeSet::from_iter(Target::published(self.service).map(|target| target.port));
         verdict.main_port = sight.open_ports().chain(verdict.main_port).filter(|port| published.contains(port)).min();
+        if self.view.format() >= Format::FOURTH && sight.listeners.is_some() {
+            // A published port of passive FTP is open only for a moment.
+            let lasting = |port: &u16| !published.contains(port) || sight.has_kept_listening_on(*port);
+            let open = sight.open_ports().filter(|port| *port < FIRST_EPHEMERAL_PORT || published.contains(port));
+            let earlier = self.before.known_ports.iter().copied().filter(|port| published.contains(port));
+            let all = BTreeSet::from_iter(open.filter(lasting).chain(earlier));
+            verdict.known_ports = all.into_iter().take(MAX_KNOWN_PORTS).collect();
+        }
         let ports = self.service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         verdict.served_ports = ports
             .filter(|port| port.protocol == Protocol::Tcp && port.published_port != 0)
@@ -258,7 +286,17 @@ impl<'a> Case<'a> {
             PageAnswer::TimedOut => {
                 format!("{url} gets no answer from {who} within {} seconds.", PAGE_TIMEOUT.as_secs())
             }
-            PageAnswer::Broken(reason) => format!("{url} gets no valid HTTP answer from {who}: {reason:.200}."),
+            PageAnswer::Broken(reason) => {
+                let says = format!("{url} gets no valid HTTP answer from {who}: {reason:.200}.");
+                let ports = alike().flat_map(|(_, sight)| &sight.answers).filter(|(page, _)| page.url() == *url);
+                let port = ports.map(|(page, _)| page.server.port).next().unwrap_or_default();
+                return say(
+                    says,
+                    format!(
+                        "Its port {port} may speak another protocol: the label {PORT_LABEL} names the site's port."
+                    ),
+                );
+            }
             PageAnswer::Refused | PageAnswer::Unreachable => {
                 let says =
                     format!("Connections from the leader's host to {who} on {} get no answer.", hosts(view, &tasks));
@@ -276,41 +314,50 @@ impl<'a> Case<'a> {
         )
     }
 
-    /// Time for which a new task may show its trouble.
+    /// Time for which a new task may show its trouble. Silence is no sign of a mistake: the task may be migrating.
     fn allowance(&self, sight: &Sight) -> Duration {
-        let served = &self.before.served_ports;
-        let usual = match sight.trouble_for(Duration::ZERO) {
-            Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => WRONG_ANSWER,
-            // A gateway may wait for a service that only its own configuration names.
-            Some(Trouble::Answer { answer: PageAnswer::Status(502 | 504), .. })
-                if sight.has_started && restarted_dependencies(self.view, self.service).is_empty() =>
-            {
-                WARMING_UP
-            }
-            _ if sight.has_started => WRONG_ANSWER,
+        let (served, known) = (&self.before.served_ports, &self.before.known_ports);
+        let is_expected = |port: u16| {
+            port >= FIRST_EPHEMERAL_PORT
+                || Target::published(self.service).any(|target| target.port == port)
+                || self.site.routed.contains_key(&port)
+                || (known.contains(&port) && self.before.default_port != Some(port))
+        };
+        let of_mistake = match sight.trouble_for(Duration::ZERO) {
+            // A gateway waits for its backend with these.
+            Some(Trouble::Answer { answer: PageAnswer::Status(502 | 504), .. }) => None,
+            Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => Some(WRONG_ANSWER),
+            _ if sight.has_started => Some(WRONG_ANSWER),
             Some(Trouble::PortClosed(_))
                 if !served.is_empty() && served.values().all(|port| sight.listens_on(*port)) =>
             {
-                WRONG_ANSWER
+                Some(WRONG_ANSWER)
             }
-            // Waiting costs no visitor anything here.
-            Some(Trouble::Answer { answer: PageAnswer::Status(502 | 503), .. })
-                if !self.before.has_served || self.serving().any(|(_, other)| other.is_well()) =>
-            {
-                LONG_START
+            Some(Trouble::Answer { answer: PageAnswer::Broken(_), .. }) => Some(WRONG_PORT),
+            Some(Trouble::RouteClosed(port) | Trouble::PortClosed(port)) => {
+                sight.listens_in_place_of(*port, is_expected).then_some(WRONG_PORT)
             }
-            Some(Trouble::RouteClosed(_) | Trouble::PortClosed(_)) if sight.listeners.iter().all(Vec::is_empty) => {
-                LONG_START
-            }
-            Some(_) | None => WARMING_UP,
+            Some(_) | None => None,
         };
-        self.limited(usual)
+        match of_mistake {
+            // The `start_period` of a health check is no excuse: the task has passed that check.
+            Some(usual) => update_deadline(&self.service.spec.labels)
+                .ok()
+                .flatten()
+                .unwrap_or(usual)
+                .min(longest_start(self.service)),
+            None => self.limited(self.patience()),
+        }
+    }
+
+    /// Outside a release, and after a new image has run on the data, giving up would take nothing back.
+    fn patience(&self) -> Duration {
+        let is_release = self.release.is_some() && !keeps_new_image(self.view, self.service);
+        if is_release || !self.before.has_served { PATIENCE } else { Duration::MAX }
     }
 
     fn limited(&self, usual: Duration) -> Duration {
-        // The update gives a task up at its deadline, too, and knows no cause.
-        let before_deadline = crate::census::patience(&self.service.spec).mul_f64(0.8);
-        start_allowance(&self.service.spec, usual).min(before_deadline)
+        start_allowance(&self.service.spec, usual).min(longest_start(self.service))
     }
 
     fn stack(&self) -> &str {

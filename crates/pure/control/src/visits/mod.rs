@@ -7,6 +7,7 @@
 //! The caller runs [`Visitor::step`], writes its changes, carries out its orders, and passes each result to
 //! [`Visitor::take`]. The answers stay in the leader's memory. A new leader keeps each verdict until it has its own.
 
+mod comeback;
 mod judge;
 mod sight;
 mod sites;
@@ -18,17 +19,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+pub use self::comeback::start_proof;
 use self::judge::Case;
 pub use self::sight::PAGE_TIMEOUT;
 use self::sight::{PERIOD, RELEASE_PERIOD, Sight};
 pub use self::sites::{Page, Sites};
 use self::traffic::Window;
-use crate::stacks::{is_going_back, recovery_of, release_of, restarted_dependencies, rollout_of};
+use crate::stacks::{is_going_back, recovery_of, recovery_proof, release_of, restarted_dependencies, rollout_of};
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_model::usage::RequestCounts;
-use skep_model::verdict::{HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer, SiteVerdict};
+use skep_model::verdict::{HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer, ProofState, SiteVerdict};
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{Change, View};
 
@@ -183,8 +185,10 @@ impl Visitor {
             let is_over = release.is_none() && !is_going_back(view, service);
             let is_needed = !view.tasks_of_service(&service.id).any(|task| view.is_up(task));
             let is_unproven_site = !verdict.has_served && sites.by_service.contains_key(&service.id);
+            // A rollback goes through even if its version does not serve.
+            let is_forced = matches!(recovery_proof(view, service), Some(ProofState::Failed { .. }));
             round.changes.extend(end_probations(view, service, |task| {
-                is_over || is_needed || is_unproven_site || case.may_serve(task)
+                is_over || is_forced || is_needed || is_unproven_site || case.may_serve(task)
             }));
             if release.or(recovery).is_some() {
                 round.has_come(now.plus(RELEASE_PERIOD), now);

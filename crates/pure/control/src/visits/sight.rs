@@ -69,6 +69,10 @@ pub(super) struct Sight {
     pub(super) implied_port: Option<u16>,
     pub(super) answers: Vec<(Page, PageAnswer)>,
     pub(super) listeners: Option<Vec<Listener>>,
+    /// The ports that were open in the look before the last.
+    earlier_ports: BTreeSet<u16>,
+    /// True if the ports were looked at since the task has started, which tells what its successors may listen on.
+    has_usual_ports: bool,
     first_seen: Timestamp,
     address: Option<Ipv4Addr>,
     pages: Vec<Page>,
@@ -122,6 +126,15 @@ impl Sight {
 
     pub(super) fn listens_on(&self, port: u16) -> bool {
         self.open_ports().any(|open| open == port)
+    }
+
+    pub(super) fn has_kept_listening_on(&self, port: u16) -> bool {
+        self.earlier_ports.contains(&port) && self.listens_on(port)
+    }
+
+    /// Whether it listens on a port that is not expected, or on this one only for itself.
+    pub(super) fn listens_in_place_of(&self, port: u16, is_expected: impl Fn(u16) -> bool) -> bool {
+        self.open_ports().any(|open| !is_expected(open)) || self.listeners.iter().flatten().any(|it| it.port == port)
     }
 
     /// Takes the service's present routes and ports, and judges the last answers by them.
@@ -235,7 +248,7 @@ impl Sight {
             State::Unknown | State::Troubled { .. } => TROUBLE_PERIOD.max(period / 2),
         };
         let beat = next_beat(turn.began_at, period);
-        if self.has_started || self.release.is_none() {
+        if self.has_started {
             return Some(beat);
         }
         Some(beat.min(turn.began_at.plus(FIRST_PAUSE.max(turn.began_at.since(self.first_seen) / 2))))
@@ -248,6 +261,9 @@ impl Sight {
     }
 
     pub(super) fn next_look(&self, period: Duration) -> Option<Timestamp> {
+        if self.has_started && !self.has_usual_ports && !self.look.is_under_way {
+            return Some(Timestamp::ZERO);
+        }
         if self.wants_listeners { self.next_turn(&self.look, period) } else { None }
     }
 
@@ -258,6 +274,7 @@ impl Sight {
 
     pub(super) fn begin_look(&mut self, now: Timestamp) {
         self.look.begin(now);
+        self.has_usual_ports = self.has_started;
     }
 
     pub(super) fn take_pages(&mut self, answers: Vec<(Page, PageAnswer)>) {
@@ -268,6 +285,9 @@ impl Sight {
     /// Without an answer of the host, its last one stands.
     pub(super) fn take_listeners(&mut self, listeners: Option<Vec<Listener>>) {
         self.look.end();
+        if listeners.is_some() {
+            self.earlier_ports = self.open_ports().collect();
+        }
         self.listeners = listeners.or(self.listeners.take());
     }
 }

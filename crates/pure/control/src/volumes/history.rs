@@ -57,6 +57,7 @@ fn remember(plan: &mut Plan, view: &View, service: &Service) {
     let stored = stored.cloned().unwrap_or_default();
     let mut history = stored.clone();
     add_folders(&mut history, service, &tasks);
+    super::continuity::remember(view, service, &tasks, &mut history);
     // An update may have failed, and left a task of each template.
     if service.is_current(newest) {
         set_mounts(&mut history, &newest.spec.container);

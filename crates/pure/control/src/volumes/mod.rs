@@ -13,6 +13,7 @@
 mod adopt;
 mod backups;
 mod claims;
+pub(crate) mod continuity;
 mod copies;
 mod copy_orders;
 mod drain;

@@ -96,6 +96,11 @@ pub(super) fn method(uses: &Uses, name: &str) -> Method {
     policy.method(&service.id)
 }
 
+/// Whether the volume's hook is skep's own dump of a known database.
+pub(super) fn is_own_dump(uses: &Uses, name: &str) -> bool {
+    main_writer(uses, name).is_some_and(|(_, policy)| policy.is_dump)
+}
+
 /// The commands that the volume's writers run around its backup.
 pub(super) fn commands(view: &View, uses: &Uses, name: &str) -> BTreeMap<ServiceId, BackupCommands> {
     of_writers(uses, name)

@@ -14,7 +14,7 @@ use crate::service::ServiceSpec;
 use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::task::Mount;
 use crate::time::duration_within;
-use crate::volume::database;
+use crate::volume::database::{self, Database};
 use crate::volume::mounts::{FOLDERS_LABEL, HomedMount, has_mount_with_home, written_with_home};
 use crate::volume::replication::labels::COPIES_LABEL;
 use crate::{Labels, ServiceId};
@@ -22,6 +22,8 @@ use crate::{Labels, ServiceId};
 pub const SCHEDULE_LABEL: &str = "skep.backup";
 pub const KEEP_LABEL: &str = "skep.backup.keep";
 pub const CONSISTENCY_LABEL: &str = "skep.backup.consistency";
+/// The value of [`CONSISTENCY_LABEL`] with which a known database is dumped. A snapshot of such a dump has it, too.
+pub const DUMP: &str = "dump";
 pub const HOOK_LABEL: &str = "skep.backup.hook";
 pub const HOOK_FILE_LABEL: &str = "skep.backup.hook.file";
 pub const LOAD_LABEL: &str = "skep.backup.hook.load";
@@ -53,6 +55,8 @@ pub struct Policy {
     pub schedule: Option<Schedule>,
     pub retention: Option<Retention>,
     pub is_live: bool,
+    /// True if `hook` and `load` are skep's own commands for the database.
+    pub is_dump: bool,
     pub hook: Option<String>,
     pub hook_file: Option<String>,
     /// The command that reads the hook's dump back.
@@ -104,7 +108,17 @@ impl Policy {
     pub fn of_mount(spec: &ServiceSpec, mount: &HomedMount) -> Result<Self, Invalid> {
         let has_hook = matches!(hook_candidates(spec)[..], [only] if only.target == mount.target);
         let inherits_hook = has_hook || mount.labels.contains_key(HOOK_LABEL);
-        Self::read(&Layers { volume: &mount.labels, service: &spec.labels, inherits_hook })
+        let layers = Layers { volume: &mount.labels, service: &spec.labels, inherits_hook };
+        let mut policy = Self::read(&layers)?;
+        let container = &spec.task.container;
+        if layers.get(CONSISTENCY_LABEL) == Some(DUMP)
+            && let Some(database) = Database::of(container)
+            && database.data_mount().is_some_and(|index| container.mounts[index].target == mount.target)
+        {
+            (policy.hook, policy.load) = (Some(database.dump_command()), Some(database.load_command()));
+            policy.is_dump = true;
+        }
+        Ok(policy)
     }
 
     fn read(labels: &Layers<'_>) -> Result<Self, Invalid> {
@@ -114,6 +128,7 @@ impl Policy {
             schedule: if is_off { None } else { labels.read(SCHEDULE_LABEL, str::parse)? },
             retention: labels.read(KEEP_LABEL, str::parse)?,
             is_live: labels.read(CONSISTENCY_LABEL, is_live)?.unwrap_or(false),
+            is_dump: false,
             hook: labels.read(HOOK_LABEL, hook)?,
             hook_file: labels.read(HOOK_FILE_LABEL, file_name)?,
             load: labels.read(LOAD_LABEL, hook)?,
@@ -149,6 +164,13 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
         crate::labels::check(crate::labels::Object::Volume, volume)?;
         check_promotion(&Policy::of(volume, &spec.labels)?, stop_after(&spec.labels)?)?;
     }
+    let has_database = Database::of(&spec.task.container).and_then(Database::data_mount).is_some();
+    if spec.labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP) && !has_database {
+        return invalid(format!(
+            "label {CONSISTENCY_LABEL}={DUMP}: the service runs no PostgreSQL, MariaDB, MySQL, MongoDB or Redis with a \
+             mount for its data; {HOOK_LABEL} names the command for any other program"
+        ));
+    }
     if let [one, other, ..] = hook_candidates(spec)[..] {
         return invalid(format!(
             "label {HOOK_LABEL}: the service writes to {} and {}, and a dump replaces the backup of only one; put the \
@@ -166,6 +188,12 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
 }
 
+/// Whether the service or one of its volumes asks for skep's own dump, which an older manager does not know.
+pub fn asks_for_dump(spec: &ServiceSpec) -> bool {
+    let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+    of_volumes.chain([&spec.labels]).any(|labels| labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP))
+}
+
 /// The mounts whose data a hook on the service may dump: one for each volume or folder, and of a known database only
 /// those with its data.
 fn hook_candidates(spec: &ServiceSpec) -> Vec<&Mount> {
@@ -180,6 +208,10 @@ fn hook_candidates(spec: &ServiceSpec) -> Vec<&Mount> {
     let mut mounts = Vec::from_iter(written_with_home(spec));
     let of_database = BTreeSet::from_iter(spec.task.containers().flat_map(database::mounts).map(|mount| &mount.source));
     mounts.retain(|mount| of_database.is_empty() || of_database.contains(&mount.source));
+    // The `VOLUME` of PostgreSQL 18 lies around the mount of earlier versions, and then stays empty.
+    let container = &spec.task.container;
+    let data = Database::of(container).and_then(Database::data_mount).map(|index| &container.mounts[index]);
+    mounts.retain(|mount| data.is_none_or(|data| data == *mount) || !crate::extras::volumes::is_of_image(spec, mount));
     let mut seen = BTreeSet::new();
     mounts.retain(|mount| seen.insert(&mount.source));
     mounts.retain(|mount| !mount.volume.as_ref().is_some_and(|volume| has_own_method(&volume.labels)));
@@ -228,8 +260,8 @@ impl Layers<'_> {
 fn is_live(text: &str) -> Result<bool, Invalid> {
     match text {
         "live" => Ok(true),
-        "paused" => Ok(false),
-        _ => invalid(format!("must be paused or live; for a dump, set {HOOK_LABEL} instead")),
+        "paused" | DUMP => Ok(false),
+        _ => invalid(format!("must be paused, live or {DUMP}; {HOOK_LABEL} names a command of your own")),
     }
 }
 

@@ -32,6 +32,8 @@ pub struct DataPlan {
     pub copies: Vec<String>,
     /// Volumes that get another home.
     pub moves: Vec<String>,
+    /// True if the deploy is refused unless the user confirms these changes.
+    pub needs_confirmation: bool,
 }
 
 impl DataPlan {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::variables::Variables;
 use crate::NetworkId;
-use crate::backup::Restoration;
+use crate::backup::{Loader, Restoration};
 use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
 use crate::service::ServiceSpec;
@@ -31,7 +31,7 @@ pub struct Revision {
 }
 
 /// The work on a stack's data before a revision's services are written.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum DataStep {
     /// A backup of the protected volumes, if the revision can change their data.
     #[default]
@@ -39,9 +39,35 @@ pub enum DataStep {
     Skip,
     /// The volumes return to these snapshots.
     Restore(BTreeMap<String, Restoration>),
+    /// A backup as well, from which these volumes get the files of their database's new major version.
+    Convert(BTreeMap<String, Conversion>),
+}
+
+/// The move of a database's data to another major version (ADR 0058).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Conversion {
+    /// The service with its old image, which no client reaches. It makes the dump.
+    pub offline: ServiceSpec,
+    /// The new image, which loads it.
+    pub loader: Loader,
 }
 
 impl DataStep {
+    /// The volumes whose data it replaces.
+    pub fn replaced_volumes(&self) -> Vec<&String> {
+        match self {
+            Self::BackUp | Self::Skip => Vec::new(),
+            Self::Restore(volumes) => volumes.keys().collect(),
+            Self::Convert(volumes) => volumes.keys().collect(),
+        }
+    }
+
+    /// The move of this service's data, if it has one.
+    pub fn conversion_of(&self, service: &str) -> Option<&Conversion> {
+        let Self::Convert(volumes) = self else { return None };
+        volumes.values().find(|conversion| conversion.offline.name == service)
+    }
+
     fn is_usual(&self) -> bool {
         *self == Self::BackUp
     }

@@ -1,50 +1,18 @@
 //! Recognises the common database servers in a service's spec. Two of them never share their files, and one that finds
 //! no files starts empty without an error. A server that is not recognised gets the rules of any other writer.
 
+mod commands;
+mod servers;
+mod versions;
+
+pub use self::commands::Database;
+use self::servers::{SERVERS, Server};
+pub use self::versions::is_about_database;
 use super::writers::Program;
 use crate::path::clean;
 use crate::storage::{holds_data, is_within};
 use crate::task::{ContainerSpec, Mount};
 
-struct Server {
-    /// Last parts of the names of its usual images.
-    images: &'static [&'static str],
-    programs: &'static [&'static str],
-    /// The folder in which its official image keeps the data.
-    folder: &'static str,
-    /// The option that names another folder.
-    folder_option: &'static str,
-    /// The variable that does so, or an empty text.
-    folder_variable: &'static str,
-    /// A file that every such folder has.
-    first_file: &'static str,
-}
-
-const MYSQL: Server = Server {
-    images: &["mysql", "percona", "mariadb"],
-    programs: &["mysqld", "mysqld_safe", "mariadbd", "mariadbd-safe"],
-    folder: "/var/lib/mysql",
-    folder_option: "--datadir",
-    folder_variable: "",
-    first_file: "ibdata1",
-};
-const POSTGRESQL: Server = Server {
-    images: &["postgres", "postgresql", "postgis", "timescaledb", "pgvector"],
-    programs: &["postgres"],
-    folder: "/var/lib/postgresql/data",
-    folder_option: "-D",
-    folder_variable: "PGDATA",
-    first_file: "PG_VERSION",
-};
-const MONGODB: Server = Server {
-    images: &["mongo", "mongodb"],
-    programs: &["mongod"],
-    folder: "/data/db",
-    folder_option: "--dbpath",
-    folder_variable: "",
-    first_file: "WiredTiger",
-};
-static SERVERS: [Server; 3] = [POSTGRESQL, MYSQL, MONGODB];
 /// Programs and words of a shell that are followed by the command which they run.
 const WRAPPERS: [&str; 13] =
     ["sh", "ash", "bash", "dash", "exec", "env", "nice", "tini", "dumb-init", "numactl", "then", "else", "do"];
@@ -53,8 +21,13 @@ const USER_WRAPPERS: [&str; 4] = ["su", "gosu", "su-exec", "runuser"];
 /// The folders in which such an image has settings, first scripts and dumps.
 const OTHER_FOLDERS: [&str; 5] = ["/etc", "/docker-entrypoint-initdb.d", "/backup", "/backups", "/var/log"];
 
-/// The server whose image the container has, unless it runs a tool of that image, such as `pg_dump`.
+/// Returns the server that the container runs, if the rules for a database's data apply to it.
 fn server(container: &ContainerSpec) -> Option<&'static Server> {
+    any_server(container).filter(|server| !server.may_be_cache)
+}
+
+/// The server whose image the container has, unless it runs a tool of that image, such as `pg_dump`.
+fn any_server(container: &ContainerSpec) -> Option<&'static Server> {
     let image = Program::new(&container.image, &[], &[]).image;
     let server = SERVERS.iter().find(|server| server.images.contains(&image.as_str()))?;
     let line = command_line(container);
@@ -91,7 +64,10 @@ impl Server {
 
 /// The folder in the container from which a database server reads its data, as far as the spec shows it.
 pub fn data_folder(container: &ContainerSpec) -> Option<String> {
-    let server = server(container)?;
+    Some(folder_of(server(container)?, container))
+}
+
+fn folder_of(server: &Server, container: &ContainerSpec) -> String {
     let line = command_line(container);
     // Earlier commands of a script, such as `pg_basebackup`, may have the same option.
     let is_server = |word: &str| server.programs.iter().any(|program| word.rsplit('/').next() == Some(program));
@@ -104,7 +80,7 @@ pub fn data_folder(container: &ContainerSpec) -> Option<String> {
     let variables = container.env.iter().filter_map(|variable| variable.split_once('='));
     let of_variable = variables.filter(|(name, _)| *name == server.folder_variable).map(|(_, value)| value).next_back();
     let named = of_option.into_iter().chain(of_variable).find(|folder| folder.starts_with('/'));
-    Some(clean(named.unwrap_or(server.folder)))
+    clean(named.unwrap_or(server.folder))
 }
 
 /// The name of a file that shows that a folder has the database of this server.

@@ -10,10 +10,11 @@ use skep_model::backup::ReleaseBackup;
 use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
-use skep_model::stack::{Content, Outcome, Phase, Stack};
+use skep_model::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
+use skep_model::volume::mounts;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -47,7 +48,10 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             let phase = match rollout.map(|rollout| &rollout.phase) {
                 None => "waiting",
                 Some(Phase::Fetching) => "fetching",
+                Some(Phase::BackingUp(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => "dumping",
                 Some(Phase::BackingUp(_)) => "backing-up",
+                Some(Phase::Closing) => "closing",
+                Some(Phase::Restoring(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => "loading",
                 Some(Phase::Restoring(_)) => "restoring",
                 Some(Phase::Applying) => "applying",
                 Some(Phase::TakingBack { .. }) => "taking-back",
@@ -67,7 +71,12 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 }
             });
             let services = services.collect();
-            let (phase, summary) = (phase.to_owned(), state.summary);
+            let summary = match phase {
+                "dumping" => format!("Revision {number} of {name} waits for the dump of its database."),
+                "loading" => format!("Revision {number} of {name} waits for the new version to load the dump."),
+                _ => state.summary,
+            };
+            let phase = phase.to_owned();
             return DeployProgress { revision: number, phase, summary, services, failure: None, end: None };
         }
     };
@@ -75,6 +84,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Deployed if number == stack.spec.wanted => {
             let (is_down, mut notes) = unserved(view, name);
             notes.extend(crate::volumes::unready_copies(view, name, now));
+            notes.extend(hidden_files(view, kept.spec));
             if is_down {
                 state = health(
                     "down",
@@ -172,6 +182,30 @@ fn trial_in_words(view: &View, service: &Service) -> Option<String> {
     let Canary { percent, duration } = view.policy(&service.spec)?;
     let name = &service.spec.name;
     Some(format!("canary with {percent}% for {}, or until `skep service promote {name}`", in_words(duration)))
+}
+
+/// Names the volumes that cover files of the images which this revision has brought.
+fn hidden_files(view: &View, revision: &Revision) -> Vec<String> {
+    let before = view.good_revisions(&revision.stack).into_iter().rfind(|good| good.number < revision.number);
+    let mut notes = Vec::new();
+    for service in view.services_of(&revision.stack) {
+        let (name, container) = (&service.spec.name, &service.spec.task.container);
+        let earlier = before.and_then(|good| good.content.services.get(name));
+        let is_new = earlier.is_none_or(|entry| entry.spec.task.container.image != container.image);
+        let Some(task) = view.tasks_of_service(&service.id).find(|task| is_new && view.is_up(task)) else { continue };
+        for path in task.status.container.iter().flat_map(|status| &status.hidden_files) {
+            let mounts =
+                mounts::of_task(service, task).into_iter().filter(|mount| mounts::is_within(path, &mount.target));
+            notes.extend(mounts.max_by_key(|mount| mount.target.len()).map(|mount| {
+                format!(
+                    "{name}: the volume {0} hides files of the new image, such as {path}. If it has nothing to keep, \
+                     fill it anew: `skep stop && skep volume forget {0} && skep start`",
+                    mount.name
+                )
+            }));
+        }
+    }
+    notes
 }
 
 fn remark_when_done(view: &View, service: &Service) -> &'static str {

@@ -23,7 +23,7 @@ mod records;
 mod reports;
 mod session;
 mod shipped;
-mod sockets;
+pub(crate) mod sockets;
 mod task_logs;
 mod volume_gate;
 mod worker;

@@ -18,16 +18,16 @@ pub(super) fn started(record: &ContainerRecord) -> Started {
         host_ports: host_ports(record),
         addresses: addresses(record),
         exposed_ports: record.config.exposed_ports.keys().cloned().collect(),
-        anonymous_volumes: anonymous_volumes(record),
+        anonymous_volumes: limited(record.mounts.iter().filter(|it| it.anonymous && it.rw).map(|it| &it.destination)),
+        hidden_files: limited(record.mounts.iter().filter_map(|mount| mount.hidden_file.as_ref())),
     }
 }
 
 /// The paths go into the replicated state, so their number and length are limited.
-fn anonymous_volumes(record: &ContainerRecord) -> Vec<String> {
+fn limited<'a>(paths: impl Iterator<Item = &'a String>) -> Vec<String> {
     const MAX_PATHS: usize = 8;
     const MAX_CHARACTERS: usize = 100;
-    let mounts = record.mounts.iter().filter(|mount| mount.anonymous && mount.rw).take(MAX_PATHS);
-    mounts.map(|mount| format!("{:.MAX_CHARACTERS$}", mount.destination)).collect()
+    paths.take(MAX_PATHS).map(|path| format!("{path:.MAX_CHARACTERS$}")).collect()
 }
 
 pub(super) fn run_facts(record: &ContainerRecord) -> RunFacts {

@@ -60,11 +60,20 @@ fn tables(pid: i32) -> String {
 
 /// Returns true if a socket listens on one of the ports, on an address that others can reach.
 fn listens(tables: &str, ports: &[u16]) -> bool {
+    has_listener(tables, |port| ports.contains(&port))
+}
+
+/// Whether the container listens on any port that others can reach.
+pub(crate) fn accepts_clients(pid: i32) -> bool {
+    has_listener(&tables(pid), |_| true)
+}
+
+fn has_listener(tables: &str, is_wanted: impl Fn(u16) -> bool) -> bool {
     tables.lines().any(|line| {
         let loopback = line.contains(" 0100007F:") || line.contains(" 00000000000000000000000001000000:");
         let port =
             socket(line).filter(|(_, state)| *state == LISTEN).and_then(|(p, _)| u16::from_str_radix(p, 16).ok());
-        !loopback && port.is_some_and(|port| ports.contains(&port))
+        !loopback && port.is_some_and(&is_wanted)
     })
 }
 

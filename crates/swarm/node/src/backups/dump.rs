@@ -5,21 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use futures_util::StreamExt;
 use skep_agent::spec::LABEL_SERVICE_NAME;
-use skep_engine::container::{ContainerRecord, ListOptions, Status, StopOptions};
+use skep_engine::container::{ContainerRecord, ListOptions, LogsRequest, Status, StopOptions};
 use skep_model::backup::{Load, Loader};
 use skep_model::error::sentence;
 use skep_os::blocking;
 use tokio::time::{Instant, sleep};
 
 use super::work::{Result, Work};
+use crate::agent_loop::sockets::accepts_clients;
 
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 /// It covers a pull of the image.
 const START_TIME: Duration = Duration::from_mins(15);
-/// Time for a new database to open a port: if its image exposes one, and otherwise.
+/// Time for a new database to open a port to its clients.
 const SETUP_TIME: Duration = Duration::from_mins(5);
-const SETUP_TIME_WITHOUT_PORT: Duration = Duration::from_secs(15);
+/// The same if it may never do so: its image exposes none, or it listens on loopback.
+const SETUP_TIME_OF_PRIVATE: Duration = Duration::from_secs(15);
 /// A database writes all that it has loaded when it stops.
 const STOP_SECONDS: i64 = 120;
 
@@ -59,7 +62,18 @@ impl Work {
         blocking(move || skep_engine::volume::move_files(&scratch.data(), &place)).await.map_err(failed)
     }
 
-    /// The usual images set a new database up behind a closed port, and restart it. A load must not begin before.
+    /// Returns the end of a container's output as the end of a sentence. The loader and its log go with the restore.
+    async fn last_lines(&self, container: &ContainerRecord) -> String {
+        let request =
+            LogsRequest { stdout: true, stderr: true, follow: false, tail: Some(3), since: None, until: None };
+        let Ok(lines) = self.engine.logs(container.id.as_str(), request).await else { return String::new() };
+        let lines = lines.collect::<Vec<_>>().await.into_iter().flatten();
+        let text = Vec::from_iter(lines.map(|line| String::from_utf8_lossy(&line.data).trim().to_owned())).join(" ");
+        if text.is_empty() { text } else { format!(" and printed: {:.300}", skep_model::text::plain(&text)) }
+    }
+
+    /// The usual images set a new database up behind a closed port or on loopback, and restart it. A load must not
+    /// begin before.
     async fn ready_loader(&self, service: &str) -> Result<Arc<ContainerRecord>> {
         let began = Instant::now();
         while began.elapsed() < START_TIME {
@@ -69,16 +83,18 @@ impl Work {
             });
             match found {
                 Some(loader) if loader.state.status == Status::Running => {
-                    let patience =
-                        if loader.config.exposed_ports.is_empty() { SETUP_TIME_WITHOUT_PORT } else { SETUP_TIME };
-                    if listens(loader.state.pid) || crate::clock::now().since(loader.state.started_at) > patience {
+                    let may_stay_private = loader.config.exposed_ports.is_empty() || listens(loader.state.pid);
+                    let patience = if may_stay_private { SETUP_TIME_OF_PRIVATE } else { SETUP_TIME };
+                    if accepts_clients(loader.state.pid)
+                        || crate::clock::now().since(loader.state.started_at) > patience
+                    {
                         return Ok(loader);
                     }
                 }
                 Some(loader) if loader.state.status == Status::Exited => {
-                    let code = loader.state.exit_code;
+                    let (code, output) = (loader.state.exit_code, self.last_lines(&loader).await);
                     return Err(format!(
-                        "the database does not start on an empty volume without a network: it exited with code {code}"
+                        "the database does not start on an empty volume without a network: it exited with code {code}{output}"
                     ));
                 }
                 Some(_) | None => {}
@@ -89,7 +105,7 @@ impl Work {
     }
 }
 
-/// Whether a TCP port is open in the process's network namespace.
+/// Whether a TCP port is open in the process's network namespace, also on loopback.
 fn listens(pid: i32) -> bool {
     const STATE_FIELD: usize = 3;
     const LISTENING: &str = "0A";

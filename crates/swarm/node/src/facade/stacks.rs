@@ -236,9 +236,12 @@ impl Node {
             }
         };
         let found = match tokio::time::timeout(LOOKUP_TIMEOUT, either).await {
-            Ok(Ok(found)) => {
-                Ok(FoundImage { digest: found.digest, volumes: found.volumes, architectures: found.architectures })
-            }
+            Ok(Ok(found)) => Ok(FoundImage {
+                digest: found.digest,
+                volumes: found.volumes,
+                database_variables: found.database_variables,
+                architectures: found.architectures,
+            }),
             Ok(Err(ImageError::Unavailable(reason))) => Err(MissingImage::Unavailable(reason)),
             Ok(Err(error)) if error.is_without_verdict() => Err(MissingImage::WithoutRegistry(error.to_string())),
             Ok(Err(error)) => Err(MissingImage::NotFound(error.to_string())),

@@ -71,6 +71,7 @@ impl Sharing {
         Ok(Some(LookedUp {
             digest: is_pinned.then(|| image.id.to_string()),
             volumes: image.volumes,
+            database_variables: image.database_variables,
             architectures: Vec::from_iter(is_pinned.then_some(image.platform.architecture)),
         }))
     }
@@ -97,6 +98,7 @@ impl Sharing {
         Ok(Some(LookedUp {
             digest: Some(id.to_owned()),
             volumes: image.volumes,
+            database_variables: image.database_variables,
             architectures: vec![image.platform.architecture],
         }))
     }

@@ -329,6 +329,7 @@ mod tests {
                 tagged: Default::default(),
                 is_built: true,
                 volumes: Vec::new(),
+                database_variables: Vec::new(),
             };
             let offer = Offer {
                 trust,

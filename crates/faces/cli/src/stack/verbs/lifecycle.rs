@@ -1,24 +1,19 @@
 //! `skep stop`, `start`, `restart` and `pull`. The swarm does the work, and these commands wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::stack::ChoreReply;
-use skep_model::overview::{StackMember, Tone};
+use skep_model::overview::StackMember;
 
 use crate::api::{Api, PATIENCE, is_temporary, query};
+use crate::comeback::{Comeback, POLL_PERIOD, is_back};
 use crate::complete;
-use crate::output::{Line, to_stderr, to_stdout};
+use crate::output::{Line, to_stdout};
 use crate::stack::{members, path, warn};
 use crate::time::seconds;
-
-const POLL_PERIOD: Duration = Duration::from_millis(200);
-/// Time that started tasks must last. After a restart, the update watches them.
-const LASTING: Duration = Duration::from_secs(5);
-/// A fault from before the command, or a program that exits until its database answers, needs this time to pass.
-const FAULT_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Args, Default)]
 pub struct Services {
@@ -149,16 +144,13 @@ impl Goal {
         let is_old = |id: &String| matches!(self, Self::RunningWithout(old) if old.contains(id));
         let mut live = tasks.iter().filter(|task| task.service_id == member.id && !members::has_ended(task));
         let has_old = live.any(|task| is_old(&task.id) && !member.lost_tasks.contains(&task.id));
-        let is_settled =
-            !matches!(row.health.tone, Tone::Busy | Tone::Bad) && (row.running >= row.desired || state == "exited");
-        Ok(row.mode == "scheduled" || (is_settled && !has_old))
+        Ok(is_back(row) && (row.mode == "scheduled" || !has_old))
     }
 }
 
 /// Prints each change of a service's state, until all have reached the goal or one stays at fault.
 async fn wait(api: &Api, stack: &str, flags: &StartFlags, mut pending: Vec<String>, goal: &Goal) -> anyhow::Result<()> {
-    let (mut shown, mut well_at, mut answered_at) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
-    let mut reached_at = BTreeMap::new();
+    let (mut comebacks, mut answered_at) = (BTreeMap::new(), Instant::now());
     while !pending.is_empty() && (flags.wait || !flags.detach) {
         tokio::time::sleep(POLL_PERIOD).await;
         let (detail, tasks) = match members::with_tasks(api, stack).await {
@@ -168,22 +160,12 @@ async fn wait(api: &Api, stack: &str, flags: &StartFlags, mut pending: Vec<Strin
         answered_at = Instant::now();
         let awaited = std::mem::take(&mut pending);
         for member in detail.services.iter().filter(|member| awaited.contains(&member.service.name)) {
-            let (name, health) = (&member.service.name, &member.service.health);
-            if shown.insert(name.clone(), health.state.clone()).as_ref() != Some(&health.state) && !flags.named.quiet {
-                to_stderr(&[Line::new(health.tone, &member.short_name, &format!(": {}", health.state))]);
-            }
-            if goal.is_reached(member, &tasks)? {
-                let has_lasted = reached_at.entry(name.clone()).or_insert(answered_at).elapsed() > LASTING;
-                pending.extend((matches!(goal, Goal::Started) && !has_lasted).then(|| name.clone()));
-                continue;
-            }
-            reached_at.remove(name);
-            let well_at = well_at.entry(name.clone()).or_insert(answered_at);
-            if health.tone < Tone::Warning {
-                *well_at = answered_at;
-            }
-            ensure!(well_at.elapsed() < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
-            pending.push(name.clone());
+            let (name, is_reached) = (&member.service.name, goal.is_reached(member, &tasks)?);
+            let comeback = comebacks.entry(name.clone()).or_insert_with(|| Comeback::new(flags.named.quiet));
+            comeback.follow(api, &member.short_name, &member.service, is_reached).await?;
+            // After a restart, the update has watched the new tasks.
+            let is_done = if matches!(goal, Goal::Started) { comeback.has_lasted() } else { is_reached };
+            pending.extend((!is_done).then(|| name.clone()));
         }
     }
     Ok(())

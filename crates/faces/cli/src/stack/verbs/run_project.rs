@@ -32,7 +32,8 @@ impl Folder<'_> {
         request: &RunRequest,
         refusal: anyhow::Error,
     ) -> anyhow::Result<Bytes> {
-        if !refusal.to_string().contains(NO_SERVICE) {
+        let text = refusal.to_string();
+        if !text.contains(NO_SERVICE) && !text.contains(&format!("stack {} not found", self.stack)) {
             return Err(refusal);
         }
         let name = format!("{}_{}", self.stack, request.service);

@@ -99,6 +99,7 @@ pub(super) fn with_options(manual: Manual) -> Manual {
         .query("scale", "`SERVICE=NUMBER`: replicas in place of the file's. It may be repeated.")
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
+        .query("yes", "With `1`, a plan that needs a confirmation has it: a database's new major version.")
         .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
         .query("rollback-writers", WRITERS)
         .query("replace-files", "A path of the project that may replace what tasks wrote. It may be repeated.")
@@ -143,6 +144,7 @@ fn consent(query: &Params) -> Consent {
         replace_files: query.all("replace-files").to_vec(),
         leave_data: query.all("leave-data").to_vec(),
         no_backup: query.flag("no-backup"),
+        is_confirmed: query.flag("yes"),
         with_data: query.flag("with-data"),
     }
 }

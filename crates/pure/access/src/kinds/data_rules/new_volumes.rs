@@ -151,14 +151,16 @@ impl Start {
     }
 }
 
-/// Whether another stack is gone, or has only services that the new one has, with the same programs.
+/// Whether another stack is gone, or has the services that the new one has, with the same programs.
 fn may_be_same_project(view: &View, other: &str, stack: &str, content: &Content) -> bool {
     let program = |spec: &ServiceSpec| Program::new(&spec.task.container.image, &[], &[]).image;
-    view.services_of(other).all(|service| {
-        let key = service.spec.name.strip_prefix(other);
-        let Some(twin) = key.and_then(|key| content.services.get(&format!("{stack}{key}"))) else { return false };
-        let (old, new) = (program(&service.spec), program(&twin.spec));
-        // A built image has the stack's name in its own.
-        old == new || old.replace(other, stack) == new
-    })
+    let count = view.services_of(other).count();
+    (count == 0 || count == content.services.len())
+        && view.services_of(other).all(|service| {
+            let key = service.spec.name.strip_prefix(other);
+            let Some(twin) = key.and_then(|key| content.services.get(&format!("{stack}{key}"))) else { return false };
+            let (old, new) = (program(&service.spec), program(&twin.spec));
+            // A built image has the stack's name in its own.
+            old == new || old.replace(other, stack) == new
+        })
 }

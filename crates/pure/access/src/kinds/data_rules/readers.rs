@@ -88,6 +88,13 @@ impl Check<'_, '_> {
         Ok(())
     }
 
+    /// Whether the revision fills the volume for the service's new spec, which may then mount it elsewhere.
+    fn gets_other_files(&self, volume: &str) -> bool {
+        let replaced = self.swarm.revision_of(self.spec).map(|revision| revision.data_step.replaced_volumes());
+        replaced.is_some_and(|names| names.iter().any(|name| *name == volume))
+            && self.spec.task.mounts().any(|mount| volume_name(mount).is_some_and(|name| name == volume))
+    }
+
     /// Whether another service writes to the mount's data after the write.
     fn has_other_writer(&self, mount: &Mount) -> bool {
         let others = self.swarm.after().filter(|other| other.name != self.spec.name);
@@ -106,7 +113,7 @@ impl Check<'_, '_> {
             Backing::HostFolder(folder) => is_guarded_folder(view, &self.spec.name, folder),
             _ => false,
         };
-        let is_named = self.findings.named.contains(before.name());
+        let is_named = self.findings.named.contains(before.name()) || self.gets_other_files(before.name());
         if !had_data || is_named || before == after || self.has_database(new, &after)? {
             return Ok(());
         }
@@ -190,7 +197,7 @@ impl Check<'_, '_> {
             let is_override = is_inner && after != Backing::Memory && new_mount.is_none_or(|mount| mount.read_only);
             // Without its last writer, a path of the project would show the client's files again.
             let is_free_reader = mount.read_only && after != Backing::ShippedFiles;
-            if is_same || is_override || is_free_reader {
+            if is_same || is_override || is_free_reader || self.gets_other_files(before.name()) {
                 continue;
             }
             let view = self.request.view;

@@ -1,11 +1,12 @@
 //! Decides how a snapshot becomes a volume's data: as its files, as those of a host's folder, or by loading a dump.
 
-use skep_model::backup::policy::{self, LOAD_LABEL};
+use skep_model::backup::policy::{self, CONSISTENCY_LABEL, DUMP, LOAD_LABEL};
 use skep_model::backup::{Load, Loader, Policy, Restoration, Snapshot};
 use skep_model::container::HealthConfig;
 use skep_model::service::Service;
 use skep_model::stack::Content;
 use skep_model::task::{Mount, MountKind, RestartCondition, RestartPolicy, TaskSpec};
+use skep_model::volume::database::Database;
 use skep_store::View;
 
 use crate::volume_use::written_mounts;
@@ -29,7 +30,8 @@ pub(crate) fn in_place(
              restore it with --as"
         ));
     }
-    let loader = snapshot.is_dump().then(|| loader(view, name, command, content)).transpose().map_err(|reason| {
+    let is_own_dump = snapshot.details.labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP);
+    let loader = snapshot.is_dump().then(|| loader(view, name, command, content, is_own_dump)).transpose().map_err(|reason| {
         format!(
             "its backup is the output of a hook, and {reason}. `skep backup restore {name} --as {name}-dump` puts that \
              file into a new volume"
@@ -40,10 +42,16 @@ pub(crate) fn in_place(
 
 /// The reason why a dump of the volume would not come back by itself.
 pub fn why_not_loadable(view: &View, name: &str) -> Option<String> {
-    loader(view, name, "", None).err()
+    loader(view, name, "", None, false).err()
 }
 
-fn loader(view: &View, name: &str, command: &str, content: Option<&Content>) -> Result<Loader, String> {
+fn loader(
+    view: &View,
+    name: &str,
+    command: &str,
+    content: Option<&Content>,
+    is_own_dump: bool,
+) -> Result<Loader, String> {
     let mut writers = Vec::new();
     for live in view.services() {
         let of_revision = content.and_then(|content| content.services.get(&live.spec.name)).map(|entry| &entry.spec);
@@ -54,11 +62,20 @@ fn loader(view: &View, name: &str, command: &str, content: Option<&Content>) -> 
             writers.push((of_revision.unwrap_or(&live.spec), mount.target, policy));
         }
     }
-    let writer = writers.into_iter().max_by_key(|(.., policy)| (policy.load.is_some(), policy.hook.is_some()));
+    let writer = writers.into_iter().max_by_key(|(spec, _, policy)| {
+        (policy.load.is_some(), policy.hook.is_some(), is_own_dump && Database::of(&spec.task.container).is_some())
+    });
     let (spec, mount_point, policy) = writer.ok_or("no service writes to the volume: deploy its database first")?;
-    let command = match command {
-        "" => policy.load.ok_or(format!("no command loads it: set the label {LOAD_LABEL}, or give --load"))?,
-        given => policy::hook(given).map_err(|invalid| format!("--load {invalid}"))?,
+    let database = Database::of(&spec.task.container);
+    let command = match database.filter(|_| command.is_empty() && (is_own_dump || policy.is_dump)) {
+        Some(database) => database.load_command(),
+        None => {
+            let load = match command {
+                "" => policy.load.ok_or(format!("no command loads it: set the label {LOAD_LABEL}, or give --load"))?,
+                given => policy::hook(given).map_err(|invalid| format!("--load {invalid}"))?,
+            };
+            database.map(|database| database.after_own_load(&load)).unwrap_or(load)
+        }
     };
     let mount = spec.task.container.mounts.iter().find(|mount| mount.target == mount_point && spec.workload.is_none());
     let mount = mount.ok_or("only a service's main container can load a dump, not a sidecar or a pod")?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::backup::policy::asks_for_dump;
 use skep_model::extras::volumes;
 use skep_model::secret::VersionOrigin;
 use skep_model::service::ServiceSpec;
@@ -19,7 +20,9 @@ use super::present::{Present, may_change_stack, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{chores, clashes, data, kept_labels, members, order, previews, selection, specs, steps, variables};
+use super::{
+    chores, clashes, data, kept_labels, major_versions, members, order, previews, selection, specs, steps, variables,
+};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -47,9 +50,6 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     let mut warnings = Vec::new();
     for wish in adapted.with_old_variables.iter_mut().chain([&mut adapted.wish]) {
         warnings = previews::services::adapt(view, preview, wish)?;
-        if preview.rules.copies_backup {
-            previews::backup::add_password_hooks(wish);
-        }
     }
     Ok(admit(request, &adapted, creation)?.warning(warnings))
 }
@@ -91,7 +91,8 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     pins.require_all()?;
     let data_step = match request.view.as_preview(&wish.name) {
         Some(preview) => previews::backup::first_data(request.view, preview, wish, &content, &mut effects),
-        None => revisions::backup_unless(request.view, deployment.consent.no_backup),
+        None => major_versions::plan(request, &present, &content, deployment.consent.is_confirmed, &mut effects)?
+            .unwrap_or_else(|| revisions::backup_unless(request.view, deployment.consent.no_backup)),
     };
     selection::recreate(deployment, &mut content)?;
     let left_out = content.services.iter().filter(|(name, _)| !chosen.contains(*name));
@@ -109,6 +110,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         }
     }
     let is_released = |name: &str| !changes_variables && chosen.contains(name);
+    let has_dump = content.services.values().any(|entry| asks_for_dump(&entry.spec));
     let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };
     let draft = Draft {
         starts: revisions::stopped_among(&present, is_released, &mut warnings),
@@ -127,7 +129,8 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     last.admitted.batch.changes.extend(beside);
     steps.push(last);
     let admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
-    Ok(Admitted { batch: admitted.batch.needing_on_workers(on_workers), ..admitted })
+    let batch = admitted.batch.needing_on_workers(on_workers);
+    Ok(Admitted { batch: if has_dump { batch.needing(Format::FOURTH) } else { batch }, ..admitted })
 }
 
 /// All services of a wish, with the uploads that they need.
@@ -177,6 +180,7 @@ fn assemble<'a>(
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
+            major_versions::keep_folder(request.facts, &earlier, &mut spec.task.container);
             volumes::add_of_image(&mut spec, &wish.name, &pin.volumes);
             let declared_replicas = replicas(&spec);
             Ok(StackService {

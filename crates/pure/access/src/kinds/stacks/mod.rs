@@ -14,6 +14,7 @@ pub(crate) mod edits;
 pub(crate) mod image_update;
 mod images;
 mod kept_labels;
+mod major_versions;
 mod members;
 pub(crate) mod one_off;
 mod order;

@@ -64,7 +64,7 @@ pub(super) fn propose(
     // A deploy under way may wait for a backup, or be about to restore.
     let changes_data = match present.coming {
         Some(coming) => coming.data_step != draft.data_step && draft.data_step != DataStep::BackUp,
-        None => matches!(draft.data_step, DataStep::Restore(_)),
+        None => !draft.data_step.replaced_volumes().is_empty(),
     };
     let changes_variables = !draft.source.files.is_empty() && draft.source.variables != view.stack_variables(name);
     let has_effect = changes_data || changes_variables || !draft.starts.is_empty();

@@ -102,6 +102,8 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         let (volumes, sentences) = with_data::restorations(request, target)?;
         data_step = DataStep::Restore(volumes);
         effects.changes.extend(sentences);
+    } else {
+        super::major_versions::check_rollback(request, &present, &content)?;
     }
     let draft = Draft {
         starts: revisions::stopped_among(&present, |name| content.services.contains_key(name), &mut warnings),

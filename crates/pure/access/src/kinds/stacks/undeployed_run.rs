@@ -26,7 +26,10 @@ pub(super) fn create(
     content: &Content,
     mut uploads: Vec<Step>,
 ) -> Result<Admitted> {
-    let present = chores::open(request, &project.name)?;
+    // A program's first step may be to write the settings that its server needs.
+    let is_first = request.view.services_of(&project.name).next().is_none();
+    let present =
+        if is_first { Present::open(request, &project.name, "")? } else { chores::open(request, &project.name)? };
     let name = one_off::full_name(present.name, content, wish)?;
     let spec = &content.services[&name].spec;
     if !wish.no_deps {

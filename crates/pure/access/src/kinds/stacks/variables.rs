@@ -8,6 +8,7 @@ use skep_model::service::ServiceSpec;
 use skep_model::stack::variables::{VariableChange, Variables, differences, name_at};
 use skep_model::stack::{Content, DataStep, Origin, Source, Stack};
 use skep_model::storage::holds_data;
+use skep_model::volume::database::Database;
 use skep_store::{Change, View};
 
 use super::present::Present;
@@ -68,13 +69,16 @@ pub(crate) fn store(
 fn check_is_idle(present: &Present<'_>) -> Result<()> {
     let is_busy =
         present.stored.as_ref().is_some_and(|stored| !stored.spec.is_edited && stored.spec.is_busy(stored.status));
-    if is_busy && present.coming.is_none_or(|coming| matches!(coming.data_step, DataStep::Restore(_))) {
-        return Err(Denied::BadRequest(format!(
-            "the stack {} is being rolled back: try again after that",
-            present.name
-        )));
-    }
-    Ok(())
+    let work = match present.coming.map(|coming| &coming.data_step) {
+        _ if !is_busy => return Ok(()),
+        Some(DataStep::BackUp | DataStep::Skip) => return Ok(()),
+        Some(DataStep::Convert(_)) => "is moving its database to a new version",
+        Some(DataStep::Restore(_)) if present.view.as_preview(present.name).is_some() => {
+            "is still being deployed from its backup"
+        }
+        Some(DataStep::Restore(_)) | None => "is being rolled back",
+    };
+    Err(Denied::BadRequest(format!("the stack {} {work}: try again after that", present.name)))
 }
 
 /// A deploy must not undo a change that came after its files were loaded.
@@ -98,6 +102,11 @@ pub(super) fn limit(
     check_is_idle(present)?;
     let running = selection::unchanged(present);
     let mut chosen = BTreeSet::new();
+    // Its next start changes the password in its data, and the other services are then most likely its clients.
+    let has_known_database = content.services.iter().any(|(name, entry)| {
+        let is_changed = running.services.get(name).is_some_and(|live| passwords(&live.spec) != passwords(&entry.spec));
+        is_changed && Database::of(&entry.spec.task.container).is_some_and(Database::follows_passwords)
+    });
     for (name, entry) in content.services.iter().filter(|(name, entry)| old.services.get(*name) != Some(entry)) {
         let short_name = entry.spec.short_name();
         let has_run_once =
@@ -113,7 +122,8 @@ pub(super) fn limit(
                  hand, or an earlier change still waits for a deploy. Deploy the stack first, or add --no-deploy"
             )));
         }
-        if entry.spec.task.mounts().any(|mount| !mount.read_only && holds_data(mount))
+        if !has_known_database
+            && entry.spec.task.mounts().any(|mount| !mount.read_only && holds_data(mount))
             && passwords(&live.spec) != passwords(&entry.spec)
         {
             warnings

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
+use skep_model::backup::policy::{CONSISTENCY_LABEL, DEFAULT_MAX_PAUSE, DUMP};
 use skep_model::backup::{
     BackupHistory, Details, Job, Lineage, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject,
 };
@@ -113,7 +113,7 @@ fn volume_part(
     let (is_named, is_new_format) = (run.spec.work.volumes().contains(name), scene.view.has_full_backups());
     let mut labels = volume.map(|volume| volume.spec.labels.clone()).unwrap_or_default();
     scene.protection(name).into_iter().for_each(|policy| policy.write_into(&mut labels));
-    let details = Details {
+    let mut details = Details {
         labels,
         stack_volumes: stack.as_ref().and_then(|stack| wanted.get(stack)).cloned().unwrap_or_default(),
         revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
@@ -138,6 +138,11 @@ fn volume_part(
         }
         method => method,
     };
+    // A restore must know which command loads the dump, also if the service has other labels by then.
+    details.labels.remove(CONSISTENCY_LABEL);
+    if matches!(method, Method::Hook { .. }) && policies::is_own_dump(scene.uses, name) {
+        details.labels.insert(CONSISTENCY_LABEL.to_owned(), DUMP.to_owned());
+    }
     let job = Job::Save { marker, method, details, commands, dump_bytes, had_files };
     Ok(Part { node, job, has_begun: false })
 }

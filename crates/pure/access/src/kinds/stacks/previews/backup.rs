@@ -3,43 +3,18 @@
 use std::collections::BTreeMap;
 
 use skep_model::backup::{Restoration, TargetSlot};
-use skep_model::lifecycle::Hook;
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::plan::DataPlan;
 use skep_model::stack::wish::StackWish;
 use skep_model::stack::{Content, DataStep};
+use skep_model::volume::Volume;
+use skep_model::volume::database::Database;
 use skep_model::volume::mounts::HomedMount;
-use skep_model::volume::{Volume, database};
 use skep_store::{PreviewName, View};
 
 use super::services::namesake;
 use crate::kinds::restores::{in_place, isolated};
 use crate::volume_use::written_mounts;
-
-/// Sets the password of PostgreSQL's user as the official image does for a new database.
-const SET_PASSWORD: &str = r#"PATH=$PATH:$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
-export NEW=${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}
-[ -n "$NEW" ] && command -v psql || exit 0
-for _ in $(seq 120); do pg_isready -q -h localhost && break; sleep 1; done
-psql -w -U "${POSTGRES_USER:-postgres}" postgres <<'END' || true
-\set new `printf %s "$NEW"`
-ALTER ROLE CURRENT_USER PASSWORD :'new';
-END"#;
-
-fn is_postgres(spec: &ServiceSpec) -> bool {
-    let container = &spec.task.container;
-    let has_its_folder =
-        container.mounts.iter().any(|mount| !mount.read_only && mount.target.starts_with("/var/lib/postgresql"));
-    !spec.mode.is_job() && (has_its_folder || (database::is_server(container) && container.image.contains("postg")))
-}
-
-/// The copy has production's password, which the preview must not need.
-pub(in crate::kinds::stacks) fn add_password_hooks(wish: &mut StackWish) {
-    for service in wish.services.values_mut().filter(|service| is_postgres(&service.spec)) {
-        let command = ["sh", "-c", SET_PASSWORD].map(str::to_owned).into();
-        service.spec.pod_mut().main.post_start.insert(0, Hook { command, ..Hook::default() });
-    }
-}
 
 /// Each volume that has no data yet gets the backup of the one that production mounts at the same place.
 pub(in crate::kinds::stacks) fn first_data(
@@ -67,7 +42,7 @@ pub(in crate::kinds::stacks) fn first_data(
                     let private_files =
                         Some(wish.private_files_of_production.get(&source).cloned().unwrap_or_default());
                     volumes.insert(name.clone(), Restoration { private_files, ..restoration });
-                    let keeps_password = database::is_server(&spec.task.container) && !is_postgres(spec);
+                    let keeps_password = Database::of(&spec.task.container).is_some_and(|it| !it.follows_passwords());
                     let passwords = if keeps_password { " Its users have production's passwords." } else { "" };
                     format!("{name} begins with a copy of the backup of {source} from {moment}.{passwords}")
                 }

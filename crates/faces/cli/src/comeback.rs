@@ -1,0 +1,108 @@
+//! Waits until services are back after a start, a restart or a restore. The swarm has the proof; this shows it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use skep_model::overview::{ServiceRow, StartProof, Tone};
+
+use crate::api::{Api, PATIENCE, escaped, is_temporary, lacks_route};
+use crate::output::{Line, to_stderr};
+use crate::start_log::StartLog;
+
+pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// Time that started tasks must last.
+const LASTING: Duration = Duration::from_secs(5);
+/// A fault from before the command, or a program that exits until its database answers, needs this time to pass.
+const FAULT_TIME: Duration = Duration::from_secs(30);
+
+/// The wait for one service.
+pub(crate) struct Comeback {
+    is_quiet: bool,
+    /// The last state that was printed, and whether it had a cause.
+    shown: (String, bool),
+    /// The last time at which it had no fault.
+    well_at: Instant,
+    back_since: Option<Instant>,
+    log: StartLog,
+}
+
+/// Whether nothing more is to be expected of the service's tasks.
+pub(crate) fn is_back(row: &ServiceRow) -> bool {
+    let is_settled = !matches!(row.health.tone, Tone::Busy | Tone::Bad)
+        && (row.running >= row.desired || row.health.state == "exited");
+    row.mode == "scheduled" || (is_settled && !matches!(row.start, StartProof::Pending | StartProof::Failed))
+}
+
+impl Comeback {
+    pub(crate) fn new(is_quiet: bool) -> Self {
+        Self { is_quiet, shown: Default::default(), well_at: Instant::now(), back_since: None, log: StartLog::new() }
+    }
+
+    /// Prints a change of the state and the log of a slow start. Fails if the service stays at fault.
+    pub(crate) async fn follow(
+        &mut self,
+        api: &Api,
+        shown_name: &str,
+        row: &ServiceRow,
+        is_there: bool,
+    ) -> anyhow::Result<()> {
+        let (name, health) = (&row.name, &row.health);
+        let is_starting = row.start == StartProof::Pending && health.state != "updating";
+        let (tone, state) = if is_starting { (Tone::Busy, "starting") } else { (health.tone, health.state.as_str()) };
+        // A start that takes so long that visitors notice says what it waits for.
+        let cause = row.finding.as_ref().filter(|_| is_starting && health.tone == Tone::Bad);
+        if self.shown != (state.to_owned(), cause.is_some()) && !self.is_quiet {
+            self.shown = (state.to_owned(), cause.is_some());
+            let cause = cause.map(|finding| format!(". {}", finding.says)).unwrap_or_default();
+            to_stderr(&[Line::new(tone, shown_name, &format!(": {state}{cause}"))]);
+        }
+        if is_there {
+            self.back_since.get_or_insert_with(Instant::now);
+            return Ok(());
+        }
+        self.back_since = None;
+        if !self.is_quiet && !matches!(state, "stopping" | "stopped") {
+            let lines = self.log.news(api, name).await;
+            to_stderr(&Vec::from_iter(lines.iter().map(|text| Line::text(&format!("{shown_name} | {text}")))));
+        }
+        if tone < Tone::Warning {
+            self.well_at = Instant::now();
+        }
+        ensure!(self.well_at.elapsed() < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
+        Ok(())
+    }
+
+    pub(crate) fn has_lasted(&self) -> bool {
+        self.back_since.is_some_and(|since| since.elapsed() > LASTING)
+    }
+}
+
+/// Waits for the services with these ids. A manager of an older release cannot tell, and a service may be removed.
+pub(crate) async fn await_services(api: &Api, ids: Vec<String>, is_quiet: bool) -> anyhow::Result<()> {
+    let mut pending = BTreeMap::from_iter(ids.into_iter().map(|id| (id, Comeback::new(is_quiet))));
+    let mut answered_at = Instant::now();
+    while !pending.is_empty() {
+        tokio::time::sleep(POLL_PERIOD).await;
+        for (id, mut comeback) in std::mem::take(&mut pending) {
+            match api.get::<ServiceRow>(&format!("/skep/services/{}/state", escaped(&id))).await {
+                Err(error)
+                    if lacks_route(&error) || crate::api::refusal(&error) == Some(hyper::StatusCode::NOT_FOUND) =>
+                {
+                    continue;
+                }
+                Err(error) if is_temporary(&error) && answered_at.elapsed() < PATIENCE => {}
+                answer => {
+                    let row = answer.context("the state of its services is not known")?;
+                    answered_at = Instant::now();
+                    if row.desired == 0 || row.mode.ends_with("job") || row.mode == "scheduled" {
+                        continue;
+                    }
+                    comeback.follow(api, &row.name, &row, is_back(&row)).await?;
+                }
+            }
+            pending.extend((!comeback.has_lasted()).then_some((id, comeback)));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! Completes a task with the facts of the swarm that its container needs. The stored task does not have them, so they
+//! replace no task when they change. A host of an older release takes the labels for ordinary ones.
+
+use std::sync::Arc;
+
+use skep_model::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task};
+use skep_store::View;
+
+use crate::orchestrate::start_order::lasting_gates;
+use crate::volumes::continuity;
+
+pub(super) fn complete(view: &View, task: &Arc<Task>) -> Arc<Task> {
+    let mut completed = crate::architectures::for_its_node(view, task);
+    if !task.is_live() || task.spec.container.extras.is_none() {
+        return completed;
+    }
+    let gates = view.service(&task.service_id).map(|service| lasting_gates(view, service)).unwrap_or_default();
+    let needs = Vec::from_iter(gates.iter().map(|gate| gate.service.as_str())).join(",");
+    let needs = (!needs.is_empty()).then(|| (NEEDS_LABEL.to_owned(), needs));
+    let script = continuity::start_script(view, task).map(|script| (START_SCRIPT_LABEL.to_owned(), script));
+    let host_name = continuity::host_name(view, task);
+    if needs.is_some() || script.is_some() || host_name.is_some() {
+        let container = &mut Arc::make_mut(&mut Arc::make_mut(&mut completed).spec).container;
+        container.labels.extend(needs.into_iter().chain(script));
+        host_name.into_iter().for_each(|name| container.hostname.clone_from(name));
+    }
+    completed
+}

@@ -1,0 +1,53 @@
+//! The one answer to whether a service is back, for the commands that wait outside a deploy.
+
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::overview::StartProof;
+use skep_model::service::Service;
+use skep_model::task::TaskState;
+use skep_model::verdict::ProofState;
+use skep_store::View;
+
+use super::Sites;
+use crate::census::patience;
+use crate::stacks::{is_healthy, is_rolling_out};
+
+/// The time at which the newest task that runs was made. It tells one start from another.
+pub(super) fn last_start(view: &View, service: &Service) -> Option<Timestamp> {
+    view.tasks_of_service(&service.id).filter(|task| view.is_up(task)).map(|task| task.meta.created_at).max()
+}
+
+/// An update gives a task up at its deadline, too, and knows no cause. So every other wait ends before that.
+pub(super) fn longest_start(service: &Service) -> Duration {
+    patience(&service.spec).mul_f64(0.8)
+}
+
+/// Whether a task waits for its health check, and follows no task that has failed.
+fn is_warming_up(view: &View, service: &Service, now: Timestamp) -> bool {
+    view.tasks_of_service(&service.id).filter(|task| task.is_live()).any(|task| {
+        let replaced = task.replaces.as_ref().and_then(|id| view.task(id));
+        task.status.state == TaskState::Starting
+            && now.since(task.meta.created_at) < longest_start(service)
+            && task.status.check.as_ref().is_none_or(|check| check.allowance().is_none())
+            && task.failures_in_place().is_none()
+            && replaced.is_none_or(|old| !old.status.state.ended_by_itself())
+    })
+}
+
+pub fn start_proof(view: &View, service: &Service, now: Timestamp) -> StartProof {
+    if !is_healthy(view, service) {
+        return if is_warming_up(view, service, now) { StartProof::Pending } else { StartProof::Unknown };
+    }
+    let is_site = view.verdict(&service.id).is_some() && Sites::of(view).by_service.contains_key(&service.id);
+    // A deploy has its own proof.
+    let Some(started_at) = last_start(view, service).filter(|_| is_site && !is_rolling_out(view, service)) else {
+        return StartProof::Passed;
+    };
+    let proof = view.verdict(&service.id).and_then(|verdict| verdict.recovery.as_ref());
+    match proof.filter(|proof| proof.begun >= started_at).map(|proof| &proof.state) {
+        None | Some(ProofState::Pending(_)) => StartProof::Pending,
+        Some(ProofState::Passed) => StartProof::Passed,
+        Some(ProofState::Failed { .. }) => StartProof::Failed,
+    }
+}

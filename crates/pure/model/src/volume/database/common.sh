@@ -1,0 +1,32 @@
+# shellcheck shell=sh disable=SC2154
+# Helpers for the scripts of all database servers. Each of those runs in its server's container, with any POSIX shell.
+
+# value NAME…: prints the first of these variables that is set. As in the official images, NAME_FILE may name a file.
+value() {
+    for name; do
+        printenv "$name" | grep . && return
+        file=$(printenv "${name}_FILE") && cat "$file" && return
+    done
+    return 0
+}
+
+# A new server is first set up behind a closed port, and then restarted.
+await_server() {
+    tries=0
+    until is_ready; do
+        tries=$((tries + 1))
+        [ $tries -lt 3000 ] || return 1
+        sleep 0.2
+    done
+}
+
+# is_due VARIABLE…: whether skep sets the password in one of these variables.
+is_due() {
+    for name; do
+        case " ${due:-} " in *" $name "*) return 0 ;; esac
+    done
+    return 1
+}
+
+# A failure does not stop the server, which could then not be rolled back either.
+report_failure() { echo "skep: cannot set the password of $1 in this database; change it by hand" >&2; }
