@@ -14,7 +14,7 @@ services:
       GITEA__security__INSTALL_LOCK: "true"
       GITEA__security__SECRET_KEY__FILE: /run/secrets/secret_key
       GITEA__server__DISABLE_SSH: "true"
-      GITEA__server__ROOT_URL: https://${DOMAIN}/
+      GITEA__server__ROOT_URL: https://${SKEP_PREVIEW_HOST:-${DOMAIN}}/
       GITEA__service__DISABLE_REGISTRATION: "true"
     secrets: [db_password, secret_key]
     volumes: ["files:/var/lib/gitea", "settings:/etc/gitea"]
@@ -25,7 +25,7 @@ services:
       interval: 10s
       start_period: 5m
     labels:
-      skep.http: https://${DOMAIN:?write the domain of the site into .env}
+      skep.http: https://${SKEP_PREVIEW_HOST:-${DOMAIN:?write the domain of the site into .env}}
       skep.http.port: "3000"
       skep.backup: "@daily"
 

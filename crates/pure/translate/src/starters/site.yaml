@@ -11,4 +11,4 @@ services:
     deploy:
       replicas: 2
     labels:
-      skep.http: https://${DOMAIN:?write the domain of the site into .env}
+      skep.http: https://${SKEP_PREVIEW_HOST:-${DOMAIN:?write the domain of the site into .env}}

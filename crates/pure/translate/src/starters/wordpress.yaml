@@ -9,16 +9,21 @@ services:
       WORDPRESS_DB_NAME: app
       WORDPRESS_DB_USER: app
       WORDPRESS_DB_PASSWORD_FILE: /run/secrets/db_password
+      # In place of the address in the database, so that a preview does not lead to production.
+      WORDPRESS_CONFIG_EXTRA: |
+        define('WP_HOME', 'https://${SKEP_PREVIEW_HOST:-${DOMAIN}}');
+        define('WP_SITEURL', WP_HOME);
     secrets: [db_password]
     volumes: ["files:/var/www/html"]
     depends_on:
       db: {condition: service_healthy}
     healthcheck:
-      test: [CMD, curl, -fsSo, /dev/null, "http://127.0.0.1/"]
+      # Any answer counts, so that a maintenance page does not end the task.
+      test: [CMD, curl, -sSo, /dev/null, "http://127.0.0.1/"]
       interval: 10s
       start_period: 5m
     labels:
-      skep.http: https://${DOMAIN:?write the domain of the site into .env}
+      skep.http: https://${SKEP_PREVIEW_HOST:-${DOMAIN:?write the domain of the site into .env}}
       skep.backup: "@daily"
 
   db:
