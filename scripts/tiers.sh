@@ -3,14 +3,14 @@
 # A file in .config/tiers lists tests as `CRATE PREFIX`: those of skep-CRATE whose names begin with PREFIX. A test that
 # no file lists is in the tier ci. A test that smoke and another file list is in the other tier.
 
-# The tiers that only `./test --all` runs. `systems` has no list, because it runs other things than tests of crates.
-SLOW_TIERS=(swarm data servers takeovers simulator systems)
+# The tiers that only `./test --all` runs. The last three have no list, because they run no tests of crates.
+SLOW_TIERS=(swarm data servers takeovers simulator databases sites systems)
 
 # lines_of TIER…: prints the lists without their comments.
 lines_of() {
     local tier
     for tier in "$@"; do
-        [ "$tier" = systems ] || grep '^[a-z]' ".config/tiers/$tier"
+        [[ $tier =~ ^(databases|sites|systems)$ ]] || grep '^[a-z]' ".config/tiers/$tier"
     done
 }
 

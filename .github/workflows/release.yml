@@ -40,7 +40,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tier: [smoke, ci, swarm, data, servers, takeovers, simulator, systems]
+        tier: [smoke, ci, swarm, data, servers, takeovers, simulator, databases, sites, systems]
     uses: ./.github/workflows/tests.yml
     with:
       command: ./test --tier ${{ matrix.tier }}
