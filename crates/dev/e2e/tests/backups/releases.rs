@@ -78,7 +78,7 @@ fn the_newer_release_does_not_start_on_the_old_data_when_the_rollback_fails() {
     shop.edit("compose.yaml", "v1", "v2");
     shop.deploy(0);
     has(&shop.exits(4, "skep stack rollback shop --with-data --force"), &["shop_data has its old data"]);
-    swarm.soon("skep service explain shop_app", "has the data of an earlier release");
+    swarm.soon("skep service explain shop_app", "has the data of another release");
     assert_eq!(std::fs::read_to_string(swarm.data(1, "shop_data").join("rows")).unwrap(), "schema v1\nstart v1\n");
     shop.deploy(0);
     assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");

@@ -4,8 +4,10 @@
 # value NAME…: prints the first of these variables that is set. As in the official images, NAME_FILE may name a file.
 value() {
     for name; do
-        printenv "$name" | grep . && return
-        file=$(printenv "${name}_FILE") && cat "$file" && return
+        # Not every image has printenv.
+        eval "text=\${$name:-} file=\${${name}_FILE:-}"
+        [ -z "$text" ] || { printf '%s\n' "$text"; return; }
+        [ -n "$file" ] && cat "$file" && return
     done
     return 0
 }

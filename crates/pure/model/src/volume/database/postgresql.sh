@@ -26,7 +26,7 @@ set_password() {
     NEW_PASSWORD=$(value POSTGRES_PASSWORD) && export NEW_PASSWORD
     [ -n "$NEW_PASSWORD" ] || return 0
     sql <<'END'
-\set new `printenv NEW_PASSWORD`
+\set new `printf %s "$NEW_PASSWORD"`
 SET log_statement = none;
 SET log_min_error_statement = panic;
 SELECT NOT pg_is_in_recovery() AS is_primary \gset
