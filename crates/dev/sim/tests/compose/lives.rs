@@ -1,5 +1,5 @@
-//! What a service keeps through restarts and new releases: its host name, its passwords, the order of its start, and
-//! the data of a database with a new major version. `scripts/gallery` shows the same with real programs.
+//! Tests that a service keeps its host name, its passwords, the order of its start and its data through restarts and
+//! new releases. `scripts/gallery` shows the same with real programs.
 
 use std::sync::Arc;
 use std::time::Duration;

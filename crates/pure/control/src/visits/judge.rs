@@ -37,7 +37,7 @@ const WRONG_ANSWER: Duration = Duration::from_secs(10);
 const WRONG_PORT: Duration = Duration::from_secs(45);
 /// Limit of the ports that a verdict remembers.
 const MAX_KNOWN_PORTS: usize = 100;
-/// From this port on the kernel chooses, so the next task listens on another.
+/// The lowest port that the kernel hands out by itself. Such ports differ from task to task.
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 pub(super) struct Case<'a> {

@@ -66,7 +66,8 @@ pub(super) enum GivenUp {
 }
 
 impl Run {
-    /// One consent answers one failure. A broken snapshot may have the only copy of what a shrunken dump lacks.
+    /// Returns the one failure that `--give-up` answers for this volume. It never answers two, because a broken
+    /// snapshot may have the only copy of what a shrunken dump lacks.
     pub(super) fn gives_up(&self, scene: &Scene<'_>, name: &str) -> Option<GivenUp> {
         if !self.spec.accepts_smaller || !self.spec.work.volumes().contains(name) {
             return None;
