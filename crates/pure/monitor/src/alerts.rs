@@ -140,6 +140,8 @@ fn of_service(overview: &Overview, service: &ServiceRow) -> Option<String> {
         "starting" => Some(format!("Service {name} is still starting. {summary}")),
         "degraded" => Some(format!("Service {name} is degraded. {summary}")),
         _ if *tone >= Tone::Warning && !has_own_alert => Some(format!("Service {name} needs attention. {summary}")),
+        // A deploy that has only begun has mended nothing.
+        _ if *tone == Tone::Busy => overview.alerts.get(&format!("task-failing/{name}")).cloned().flatten(),
         _ => None,
     }
 }
@@ -376,6 +378,18 @@ mod tests {
         assert_eq!(alerts(VolumeRow { waiting: vec!["db.1".into()], ..VolumeRow::default() }), "volume-waiting/data");
         assert_eq!(alerts(failed(2, "soon")), "volume-move-failing/data");
         assert_eq!([failed(1, "soon"), failed(5, "")].map(alerts), ["", ""]);
+    }
+
+    #[test]
+    fn the_alert_of_a_service_lasts_through_its_update_and_none_begins_there() {
+        let fires = |tone, was_firing: bool| {
+            let service = ServiceRow { health: Health { tone, ..Health::default() }, ..ServiceRow::default() };
+            let mut overview = Overview { services: [("id".into(), Some(service))].into(), ..Overview::default() };
+            overview.alerts.extend(was_firing.then(|| ("task-failing/".into(), Some("down".into()))));
+            problems(&overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("task-failing/")
+        };
+        assert!(fires(Tone::Busy, true));
+        assert!(!fires(Tone::Busy, false) && !fires(Tone::Good, true));
     }
 
     #[test]
