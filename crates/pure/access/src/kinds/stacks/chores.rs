@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::automation::cron::is_one_off;
+use skep_model::automation::scale::Scale;
 use skep_model::reference::Reference;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::service::Service;
+use skep_model::service::{Mode, Service};
 use skep_model::stack::chores::{PulledTags, ServiceStop};
 use skep_model::stack::previews::Preview;
 use skep_model::stack::{Condition, Content, Gate, Stack};
@@ -56,6 +57,9 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
         if wish.services.iter().any(|typed| typed == name) {
             warnings.push(format!("{name} runs only once, so it is left as it is: `skep run {name}` repeats it"));
         }
+    }
+    if matches!(wish.chore, Chore::Start | Chore::Restart) {
+        warnings.extend(services.iter().filter_map(|service| without_replicas(request.view, service)));
     }
     let (action, changes) = match wish.chore {
         Chore::Stop => {
@@ -114,6 +118,15 @@ fn named_runs(view: &View, wish: &ChoreWish) -> Option<Vec<Change>> {
         .map(removal)
         .collect::<Option<Vec<_>>>()
         .filter(|all| !all.is_empty())
+}
+
+/// Returns a warning if the service is scaled to zero by hand, so that a start has no effect.
+fn without_replicas(view: &View, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let has_own_count = view.policy::<Scale>(spec).is_none() && !view.is_scheduled(spec);
+    let name = spec.short_name();
+    (spec.mode == Mode::Replicated { replicas: 0 } && has_own_count && view.preview_with(spec).is_none())
+        .then(|| format!("{name} has 0 replicas, so nothing starts: `skep scale {name}=1` gives it one"))
 }
 
 /// Whether it is a job, or a service that has done its work. New tasks would repeat that work.
