@@ -140,3 +140,17 @@ fn postgresql_18_keeps_using_the_mount_of_earlier_versions_also_while_its_pin_is
     swarm.deploy(&compose(postgres(18)));
     assert_eq!(on_host(&swarm, "db").id, first.id);
 }
+
+#[test]
+fn a_version_that_is_not_made_for_the_files_of_a_database_needs_a_confirmation() {
+    let mongo = |major: u32| json!({"db": {"image": format!("mongo:{major}"), "volumes": ["data:/data/db"]}});
+    let mut swarm = deployed(mongo(6));
+    for (major, advice) in [(8, "Upgrade it to version 7 first"), (5, "--with-data")] {
+        let refusal = swarm.submit(&compose(mongo(major)), Consent::default(), false).map(drop);
+        assert!(format!("{refusal:?}").contains(advice), "{refusal:?}");
+        assert!(swarm.plan(&compose(mongo(major))).data.needs_confirmation);
+    }
+    assert_eq!(swarm.deploy(&compose(mongo(7))), Outcome::Deployed);
+    let confirmed = Consent { is_confirmed: true, ..Consent::default() };
+    swarm.submit(&compose(mongo(6)), confirmed, false).expect("the user has the last word");
+}

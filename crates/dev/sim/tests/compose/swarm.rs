@@ -183,6 +183,9 @@ impl Swarm {
                             Some("18") => {
                                 vec!["PG_MAJOR=18".to_owned(), "PGDATA=/var/lib/postgresql/18/docker".to_owned()]
                             }
+                            Some(_) | None if query.image.name().ends_with("mongo") => {
+                                vec![format!("MONGO_VERSION={}.0", query.image.tag.as_deref().unwrap_or_default())]
+                            }
                             Some(_) | None => Vec::new(),
                         };
                         let found =

@@ -7,7 +7,7 @@ mod versions;
 
 pub use self::commands::Database;
 use self::servers::{SERVERS, Server};
-pub use self::versions::is_about_database;
+pub use self::versions::{Series, UnsupportedStep, is_about_database};
 use super::writers::Program;
 use crate::path::clean;
 use crate::storage::{holds_data, is_within};

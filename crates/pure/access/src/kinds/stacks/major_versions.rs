@@ -11,7 +11,7 @@ use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::stack::plan::DataPlan;
 use skep_model::stack::{Content, Conversion, DataStep, StackService};
 use skep_model::task::{ContainerSpec, Mount, MountKind};
-use skep_model::volume::database::Database;
+use skep_model::volume::database::{Database, UnsupportedStep};
 use skep_model::volume::mounts::HomedMount;
 use skep_model::{Labels, ServiceId};
 use skep_store::{Format, View};
@@ -55,17 +55,22 @@ fn found_image<'a>(facts: &'a Facts, image: &Reference) -> Option<&'a FoundImage
     })
 }
 
-/// Asks the nodes and then the registry. Returns `None` if neither tells.
-fn major_of_image(facts: &Facts, container: &ContainerSpec) -> Result<Option<u32>> {
-    let (Some(database), Ok(image)) = (Database::of(container), container.image.parse()) else { return Ok(None) };
+/// Asks the nodes and then the registry. Returns no variables if neither tells.
+fn variables_of_image<'a>(facts: &'a Facts, container: &ContainerSpec) -> Result<&'a [String]> {
+    let Ok(image) = container.image.parse() else { return Ok(&[]) };
     if let Some(found) = found_image(facts, &image) {
-        return Ok(database.major_of_image(&found.database_variables));
+        return Ok(&found.database_variables);
     }
     let mut queries = [true, false].map(|is_on_nodes| ImageQuery { image: image.clone(), is_on_nodes }).into_iter();
     match queries.find(|query| !facts.images.contains_key(query)) {
         Some(query) => Err(Denied::Lacks(Errand::LookUpImages([(query, container.pull_auth.clone())].into()))),
-        None => Ok(None),
+        None => Ok(&[]),
     }
+}
+
+fn major_of_image(facts: &Facts, container: &ContainerSpec) -> Result<Option<u32>> {
+    let Some(database) = Database::of(container) else { return Ok(None) };
+    Ok(database.major_of_image(variables_of_image(facts, container)?))
 }
 
 /// The official image of PostgreSQL 18 keeps its data elsewhere, and refuses the mount that all earlier files have. So
@@ -84,9 +89,9 @@ pub(super) fn keep_folder(facts: &Facts, earlier: &[&StackService], container: &
     container.env.extend(is_needed.then_some(line));
 }
 
-/// Returns the mount with the files of a database that is bound to its major version, if those exist.
+/// Returns the mount with the files of a database, if those exist.
 fn data_of<'a>(view: &View, spec: &'a ServiceSpec) -> Option<(Database<'a>, HomedMount)> {
-    let database = Database::of(&spec.task.container).filter(|it| it.is_bound_to_major() && !spec.mode.is_job())?;
+    let database = Database::of(&spec.task.container).filter(|_| !spec.mode.is_job())?;
     let target = &spec.task.container.mounts[database.data_mount()?].target;
     let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |live| live.id.clone());
     let mount = written_mounts(view, &Service::new(id, spec.clone())).into_iter().find(|it| it.target == *target)?;
@@ -118,13 +123,62 @@ fn mismatches<'a>(request: &Request<'_>, present: &Present<'_>, content: &'a Con
     for spec in content.services.values().map(|entry| &entry.spec) {
         let live = present.live_spec(&spec.name);
         let is_as_before = live.is_some_and(|live| live.task.container.image == spec.task.container.image);
-        let Some(data) = data_of(request.view, spec).filter(|_| !is_as_before) else { continue };
+        let Some(data) =
+            data_of(request.view, spec).filter(|(database, _)| database.is_bound_to_major() && !is_as_before)
+        else {
+            continue;
+        };
         let Some(of_image) = major_of_image(request.facts, &spec.task.container)? else { continue };
         if let Some(of_files) = major_of_files(request, &data, live, of_image)?.filter(|major| *major != of_image) {
             all.push(Mismatch { spec, database: data.0, mount: data.1, of_files, of_image });
         }
     }
     Ok(all)
+}
+
+/// Asks before a server gets a version that is not meant for its files. Those count as the live image's, which is a
+/// guess, so the user has the last word.
+fn confirm_unsupported_steps(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    content: &Content,
+    is_confirmed: bool,
+    effects: &mut DataPlan,
+) -> Result<()> {
+    for spec in content.services.values().map(|entry| &entry.spec) {
+        let container = &spec.task.container;
+        let Some(live) = present.live_spec(&spec.name).filter(|it| it.task.container.image != container.image) else {
+            continue;
+        };
+        let Some(((database, mount), (_, of_live))) = data_of(request.view, spec).zip(data_of(request.view, live))
+        else {
+            continue;
+        };
+        if database.is_bound_to_major() || mount.name != of_live.name {
+            continue;
+        }
+        let old = variables_of_image(request.facts, &live.task.container)?;
+        let Some(step) = database.unsupported_step(old, variables_of_image(request.facts, container)?) else {
+            continue;
+        };
+        let UnsupportedStep { from, to, next_major } = step;
+        let fact = format!(
+            "{} would go from version {from} to {to}, which is not made to read the files of {from} in {}",
+            spec.name, mount.name
+        );
+        let advice = match next_major {
+            Some(next) => format!("Upgrade it to version {next} first"),
+            None => format!("`skep stack rollback {} --with-data` returns to an earlier version's files", present.name),
+        };
+        if !is_confirmed && !request.facts.is_plan {
+            return Err(Denied::BadRequest(format!(
+                "nothing was deployed, because {fact}.\n{advice}. `skep deploy --yes` tries it anyway"
+            )));
+        }
+        effects.changes.push(format!("{fact}. {advice}."));
+        effects.needs_confirmation = true;
+    }
+    Ok(())
 }
 
 /// Returns the revision's work on the data, if a database needs any.
@@ -135,6 +189,7 @@ pub(super) fn plan(
     is_confirmed: bool,
     effects: &mut DataPlan,
 ) -> Result<Option<DataStep>> {
+    confirm_unsupported_steps(request, present, content, is_confirmed, effects)?;
     let mut conversions = BTreeMap::new();
     for mismatch in mismatches(request, present, content)? {
         let refuse = |advice: String| {

@@ -32,6 +32,10 @@ impl<'a> Database<'a> {
         self.server.name
     }
 
+    pub fn usual_port(self) -> u16 {
+        self.server.port
+    }
+
     /// Returns the index of the innermost mount that has the server's files.
     pub fn data_mount(self) -> Option<usize> {
         let folder = folder_of(self.server, self.container);
@@ -57,7 +61,7 @@ impl<'a> Database<'a> {
     /// Extends a user's own command that loads a dump, so that the image starts on the result.
     pub fn after_own_load(self, load: &str) -> String {
         // The user's dump may be of anything, and a new password is no business of a restore.
-        if self.server.major_variable.is_some() || self.server.may_be_cache {
+        if self.is_bound_to_major() || self.server.may_be_cache {
             return load.to_owned();
         }
         format!("(\n{load}\n) || exit\n{}", self.command("after_load"))
@@ -78,7 +82,7 @@ impl<'a> Database<'a> {
 
     /// Gives the accounts in the data the passwords of these variables, and runs its arguments.
     pub fn start_command(self, variables: &[&str]) -> String {
-        self.command(&format!("due={}\nbefore_start\nexec \"$@\"", quoted(&variables.join(" "))))
+        self.command(&format!("due={}\nbefore_start \"$@\"\nexec \"$@\"", quoted(&variables.join(" "))))
     }
 
     fn command(self, calls: &str) -> String {

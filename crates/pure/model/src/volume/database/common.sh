@@ -22,6 +22,24 @@ await_server() {
     done
 }
 
+# start_helper COMMAND…: starts a server that runs only before the real one. A stop of the container reaches it, too.
+start_helper() {
+    "$@" </dev/null &
+    helper=$!
+    trap 'kill "$helper"; wait "$helper"; exit' INT TERM
+}
+
+# A process that has ended stays a zombie until its parent looks, and would still accept signals.
+helper_runs() { grep -q '^State:.[^Z]' "/proc/$helper/status" 2>/dev/null; }
+
+# await_helper COMMAND…: waits until the command succeeds. Fails if the helper ends first.
+await_helper() {
+    until "$@"; do
+        helper_runs || return 1
+        sleep 0.1
+    done
+}
+
 # is_due VARIABLE…: whether skep sets the password in one of these variables.
 is_due() {
     for name; do

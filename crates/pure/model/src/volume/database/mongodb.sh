@@ -27,14 +27,14 @@ before_start() {
     [ -e "$folder/WiredTiger" ] || return 0
     as_owner=
     [ "$(id -u)" != 0 ] || as_owner="chroot --userspec $(stat -c %u:%g "$folder/WiredTiger") /"
-    $as_owner mongod --dbpath "$folder" --bind_ip 127.0.0.1 --port 27099 --nounixsocket >/dev/null &
-    server=$!
+    # shellcheck disable=SC2086 # it has several words
+    start_helper $as_owner mongod --dbpath "$folder" --bind_ip 127.0.0.1 --port 27099 --nounixsocket >/dev/null
     NEW_PASSWORD=$(value MONGO_INITDB_ROOT_PASSWORD) ADMIN=$user && export NEW_PASSWORD ADMIN
-    while kill -0 $server 2>/dev/null && ! grep -q ':69DB 0*:0* 0A' /proc/net/tcp; do sleep 0.2; done
+    await_helper grep -q ':69DB 0*:0* 0A' /proc/net/tcp
     HOME=/dev/shm "$client" --quiet --port 27099 admin --eval '
         const variable = (name) => typeof process == "object" ? process.env[name] : _getEnv(name);
         db.changeUserPassword(variable("ADMIN"), variable("NEW_PASSWORD"))' >/dev/null || report_failure "$user"
     unset NEW_PASSWORD ADMIN
-    kill $server
-    wait $server
+    kill "$helper"
+    wait "$helper"
 }

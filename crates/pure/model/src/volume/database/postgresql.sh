@@ -36,7 +36,29 @@ ALTER ROLE CURRENT_USER PASSWORD :'new';
 END
 }
 
-# The server adopts this process, and takes any other exit code than 0 for a crash of its own.
+# takes_options COMMAND…: whether further arguments go to the server. A script of the user's would ignore them.
+takes_options() {
+    [ "${1##*/}" != docker-entrypoint.sh ] || shift
+    case ${1##*/} in postgres | -*) return 0 ;; esac
+    return 1
+}
+
+has_primary_data() {
+    [ -e "$folder/PG_VERSION" ] || folder=${PGDATA:-$folder}
+    [ -e "$folder/PG_VERSION" ] && [ ! -e "$folder/standby.signal" ] && [ ! -e "$folder/recovery.signal" ]
+}
+
+# A first server, which no client finds, sets the password and ends. It has the service's own settings, such as those
+# that archive the log.
 before_start() {
-    ({ await_server && set_password; } || report_failure "$user") </dev/null &
+    if takes_options "$@" && has_primary_data; then
+        start_helper "$@" -c listen_addresses= -c unix_socket_directories=/dev/shm -p 5432
+        (export PGHOST=/dev/shm PGPORT=5432 && await_helper pg_isready -q -U "$user" -d postgres && set_password) ||
+            report_failure "$user"
+        kill -INT "$helper"
+        wait "$helper"
+    else
+        # The server adopts this process, and takes any other exit code than 0 for a crash of its own.
+        ({ await_server && set_password; } || report_failure "$user") </dev/null &
+    fi
 }

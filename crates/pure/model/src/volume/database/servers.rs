@@ -6,6 +6,7 @@ pub(super) struct Server {
     /// Last parts of the names of its usual images.
     pub(super) images: &'static [&'static str],
     pub(super) programs: &'static [&'static str],
+    pub(super) port: u16,
     /// The folder in which its official image keeps the data.
     pub(super) folder: &'static str,
     /// The option that names another folder.
@@ -20,10 +21,20 @@ pub(super) struct Server {
     pub(super) passwords: &'static [&'static str],
     /// Options with which its script cannot set those.
     pub(super) options_against_passwords: &'static [&'static str],
-    /// The image's variable with the major version, if only that version reads the files. `first_file` has theirs.
-    /// The other servers convert older files by themselves.
-    pub(super) major_variable: Option<&'static str>,
+    /// The variables in which its images have their version.
+    pub(super) version_variables: &'static [&'static str],
+    pub(super) reads: Reads,
     pub(super) script: &'static str,
+}
+
+/// The versions whose files a server can read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    /// `first_file` has the major version that wrote the files.
+    OwnMajor,
+    /// Its own version, and older ones from the major version before.
+    PreviousMajor,
+    AllOlder,
 }
 
 pub(super) static SERVERS: [Server; 4] = [
@@ -31,6 +42,7 @@ pub(super) static SERVERS: [Server; 4] = [
         name: "PostgreSQL",
         images: &["postgres", "postgresql", "postgis", "timescaledb", "pgvector"],
         programs: &["postgres"],
+        port: 5432,
         folder: "/var/lib/postgresql/data",
         folder_option: "-D",
         folder_variable: "PGDATA",
@@ -38,13 +50,15 @@ pub(super) static SERVERS: [Server; 4] = [
         may_be_cache: false,
         passwords: &["POSTGRES_PASSWORD"],
         options_against_passwords: &[],
-        major_variable: Some("PG_MAJOR"),
+        version_variables: &["PG_MAJOR"],
+        reads: Reads::OwnMajor,
         script: include_str!("postgresql.sh"),
     },
     Server {
         name: "MariaDB or MySQL",
         images: &["mysql", "percona", "mariadb"],
         programs: &["mysqld", "mysqld_safe", "mariadbd", "mariadbd-safe"],
+        port: 3306,
         folder: "/var/lib/mysql",
         folder_option: "--datadir",
         folder_variable: "",
@@ -52,13 +66,15 @@ pub(super) static SERVERS: [Server; 4] = [
         may_be_cache: false,
         passwords: &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD", "MARIADB_PASSWORD", "MYSQL_PASSWORD"],
         options_against_passwords: &["--init-file", "--defaults-file", "--no-defaults"],
-        major_variable: None,
+        version_variables: &["MARIADB_VERSION", "MYSQL_VERSION"],
+        reads: Reads::AllOlder,
         script: include_str!("mysql.sh"),
     },
     Server {
         name: "MongoDB",
         images: &["mongo", "mongodb"],
         programs: &["mongod"],
+        port: 27017,
         folder: "/data/db",
         folder_option: "--dbpath",
         folder_variable: "",
@@ -67,13 +83,15 @@ pub(super) static SERVERS: [Server; 4] = [
         passwords: &["MONGO_INITDB_ROOT_PASSWORD"],
         // A member of a replica set must not be written to alone.
         options_against_passwords: &["--replSet", "--config", "-f"],
-        major_variable: None,
+        version_variables: &["MONGO_VERSION"],
+        reads: Reads::PreviousMajor,
         script: include_str!("mongodb.sh"),
     },
     Server {
         name: "Redis",
         images: &["redis", "valkey"],
         programs: &["redis-server", "valkey-server"],
+        port: 6379,
         folder: "/data",
         folder_option: "--dir",
         folder_variable: "",
@@ -81,7 +99,8 @@ pub(super) static SERVERS: [Server; 4] = [
         may_be_cache: true,
         passwords: &[],
         options_against_passwords: &[],
-        major_variable: None,
+        version_variables: &["REDIS_VERSION", "VALKEY_VERSION"],
+        reads: Reads::AllOlder,
         script: include_str!("redis.sh"),
     },
 ];
