@@ -60,7 +60,7 @@ pub struct SiteVerdict {
     /// The lowest of the published ports on which a task has listened.
     pub main_port: Option<u16>,
     /// The ports on which tasks that were well have listened for more than a moment. The published ones must listen
-    /// again.
+    /// again, and a backend's are awaited.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub known_ports: BTreeSet<u16>,
     /// For each published port that has served, the tasks' port behind it. If that changes, the new one must listen.

@@ -216,9 +216,19 @@ fn a_port_that_the_old_task_had_too_is_no_mistake_and_a_writers_new_image_gets_i
 
 #[test]
 fn a_restarted_site_is_back_only_when_it_serves() {
-    let mut web = site(json!({"DELAY": "12"}));
+    assert_back_after_its_delay(site(json!({"DELAY": "12"})));
+}
+
+#[test]
+fn a_restarted_backend_is_back_only_when_it_listens() {
+    assert_back_after_its_delay(server(json!({"DELAY": "12"})));
+}
+
+#[track_caller]
+fn assert_back_after_its_delay(mut web: Value) {
     web["restart"] = json!("always");
     let mut website = deployed(&only(web));
+    website.pass(Duration::from_secs(30));
     website.swarm.crash("web");
     for (seconds, expected) in [(0, StartProof::Pending), (10, StartProof::Pending), (10, StartProof::Passed)] {
         website.pass(Duration::from_secs(seconds));
@@ -242,4 +252,52 @@ fn the_start_period_of_a_health_check_does_not_excuse_a_wrong_answer() {
     let begun = website.swarm.now;
     assert_rolled_back(&website.deploy(&compose("500")), "status 500");
     assert!(website.swarm.now.since(begun) < Duration::from_secs(30));
+}
+
+/// Returns the seconds that a deploy takes, which must succeed.
+#[track_caller]
+fn seconds_of_deploy(website: &mut Website, web: Value) -> u64 {
+    let begun = website.swarm.now;
+    assert_eq!(website.deploy(&only(web)), Outcome::Deployed);
+    assert_eq!(website.exit_code(), 0);
+    website.swarm.now.since(begun).as_secs()
+}
+
+#[test]
+fn a_first_deploy_waits_for_a_published_port_and_one_that_never_opens_delays_only_that_deploy() {
+    let published = |delay: &str, word: &str| {
+        let mut web = server(json!({"DELAY": delay, "WORD": word}));
+        web["ports"] = json!(["5672:8080"]);
+        web
+    };
+    let mut website = Website::new();
+    assert!((40..50).contains(&seconds_of_deploy(&mut website, published("40", "first"))));
+    assert_eq!(website.health().state, "running");
+
+    let mut website = Website::new();
+    assert!((90..100).contains(&seconds_of_deploy(&mut website, published(NEVER, "first"))));
+    website.pass(Duration::from_secs(30));
+    assert!(seconds_of_deploy(&mut website, published(NEVER, "second")) < 25);
+}
+
+#[test]
+fn a_deploy_waits_until_a_backend_listens_on_its_earlier_ports_or_on_a_new_one() {
+    let mut website = deployed(&only(server(json!({"EARLY_PORT": "4369"}))));
+    for (environment, seconds) in [
+        (json!({"EARLY_PORT": "4369", "DELAY": "40"}), 40..50),
+        (json!({"EARLY_PORT": "4369", "PORTS": "9090"}), 0..15),
+        (json!({"DELAY": NEVER}), 90..100),
+        (json!({"DELAY": NEVER, "WORD": "a worker"}), 0..15),
+    ] {
+        let taken = seconds_of_deploy(&mut website, server(environment.clone()));
+        assert!(seconds.contains(&taken), "{environment} has taken {taken} s");
+        assert_eq!(website.health().state, "running");
+    }
+}
+
+#[test]
+fn a_first_deploy_waits_until_a_database_listens() {
+    let database =
+        json!({"image": "mariadb", "environment": {"PORTS": "3306", "DELAY": "40"}, "volumes": ["/var/lib/mysql"]});
+    assert!((40..50).contains(&seconds_of_deploy(&mut Website::new(), database)));
 }

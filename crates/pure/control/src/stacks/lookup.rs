@@ -10,7 +10,7 @@ use skep_store::View;
 
 use crate::census::is_migration;
 
-pub(super) fn stack_of(service: &Service) -> Option<&str> {
+pub(crate) fn stack_of(service: &Service) -> Option<&str> {
     service.spec.labels.get(STACK_LABEL).map(String::as_str)
 }
 
@@ -28,6 +28,12 @@ pub(crate) fn is_rolling_out(view: &View, service: &Service) -> bool {
 pub(crate) fn is_deployed(view: &View, service: &Service) -> bool {
     let stack = stack_of(service).and_then(|stack| view.get::<Stack>(stack));
     stack.is_some_and(|stack| stack.status.rollout.is_some() || !stack.spec.is_edited)
+}
+
+/// Whether the last deploy that succeeded has had the service.
+pub(crate) fn has_good_revision(view: &View, service: &Service) -> bool {
+    let good = stack_of(service).and_then(|stack| view.last_good(stack));
+    good.is_some_and(|good| good.content.services.contains_key(&service.spec.name))
 }
 
 /// Whether the service's stack is returning to an earlier revision, after a failure or on request.

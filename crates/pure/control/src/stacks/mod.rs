@@ -38,7 +38,9 @@ pub(crate) use self::dependencies::{SILENT_START, dependencies_ready_at, may_try
 pub use self::health::is_healthy;
 use self::images::Readiness;
 pub use self::images::{ImageOrders, images_in_use, kept_images};
-pub(crate) use self::lookup::{in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of};
+pub(crate) use self::lookup::{
+    has_good_revision, in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of, stack_of,
+};
 pub use self::progress::{ServiceProgress, Step, progress};
 pub use self::proof::proof;
 pub(crate) use self::proof::{needs_probation, recovery_of, recovery_proof, release_of};

@@ -41,10 +41,11 @@ fn may_lack_stopped_backend(view: &View, service: &Service) -> bool {
         && before().is_some_and(|entry| entry.spec == service.spec)
 }
 
-/// Returns the time at which the rollback of a site began, while that is under way.
+/// Returns the time at which the rollback of a service that has served or listened began, while that is under way.
 pub(crate) fn recovery_of(view: &View, service: &Service) -> Option<Timestamp> {
     let begun = rollout_of(view, service)?.begun.get(&service.spec.name)?;
-    (is_going_back(view, service) && view.verdict(&service.id)?.has_served).then_some(*begun)
+    let verdict = view.verdict(&service.id)?;
+    (is_going_back(view, service) && (verdict.has_served || !verdict.known_ports.is_empty())).then_some(*begun)
 }
 
 /// Returns whether a site that is rolled back serves again. Its tasks have run since `all_run_since`.

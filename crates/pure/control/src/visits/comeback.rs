@@ -10,6 +10,7 @@ use skep_model::verdict::ProofState;
 use skep_store::View;
 
 use super::Sites;
+use super::backends::is_backend;
 use crate::census::patience;
 use crate::stacks::{is_healthy, is_rolling_out};
 
@@ -39,9 +40,12 @@ pub fn start_proof(view: &View, service: &Service, now: Timestamp) -> StartProof
     if !is_healthy(view, service) {
         return if is_warming_up(view, service, now) { StartProof::Pending } else { StartProof::Unknown };
     }
-    let is_site = view.verdict(&service.id).is_some() && Sites::of(view).by_service.contains_key(&service.id);
+    let is_judged = view.verdict(&service.id).is_some() && {
+        let sites = Sites::of(view);
+        sites.by_service.contains_key(&service.id) || is_backend(view, &sites, service)
+    };
     // A deploy has its own proof.
-    let Some(started_at) = last_start(view, service).filter(|_| is_site && !is_rolling_out(view, service)) else {
+    let Some(started_at) = last_start(view, service).filter(|_| is_judged && !is_rolling_out(view, service)) else {
         return StartProof::Passed;
     };
     let proof = view.verdict(&service.id).and_then(|verdict| verdict.recovery.as_ref());

@@ -16,7 +16,7 @@ use skep_routes::previews::PORT_LABEL;
 use skep_store::{Format, View};
 
 use super::comeback::{last_start, longest_start};
-use super::sight::{PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
+use super::sight::{FIRST_EPHEMERAL_PORT, PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
 use super::sites::Site;
 use super::traffic::{Versions, Window};
 use crate::census::{Census, start_allowance};
@@ -25,7 +25,8 @@ use crate::explain::ways;
 use crate::explain::words::{hosts, names};
 use crate::routing::takings;
 use crate::stacks::{
-    SILENT_START, dependencies_ready_at, is_deployed, is_healthy, keeps_new_image, restarted_dependencies, rollout_of,
+    SILENT_START, dependencies_ready_at, has_good_revision, is_deployed, is_healthy, keeps_new_image,
+    restarted_dependencies, rollout_of,
 };
 
 /// Time after which a site whose new tasks do not answer is down.
@@ -37,8 +38,6 @@ const WRONG_ANSWER: Duration = Duration::from_secs(10);
 const WRONG_PORT: Duration = Duration::from_secs(45);
 /// Limit of the ports that a verdict remembers.
 const MAX_KNOWN_PORTS: usize = 100;
-/// The lowest port that the kernel hands out by itself. Such ports differ from task to task.
-const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 pub(super) struct Case<'a> {
     pub(super) view: &'a View,
@@ -123,7 +122,7 @@ impl<'a> Case<'a> {
         let Some(giver) = takings::giver(self.view, self.service) else { return };
         let has_failed = matches!(verdict.release, Some(ReleaseProof { state: ProofState::Failed { .. }, .. }));
         let has_old_tasks = self.tasks.iter().any(|(task, _)| !self.service.is_current(task));
-        if has_failed && !self.has_good_revision() && is_deployed(self.view, self.service) {
+        if has_failed && !has_good_revision(self.view, self.service) && is_deployed(self.view, self.service) {
             verdict.has_served = false;
             verdict.fault = Some(SiteFault {
                 severity: FaultSeverity::Down,
@@ -245,6 +244,7 @@ impl<'a> Case<'a> {
         let is_outage = is_total && (self.before.has_served || self.release.is_none());
         let settled = unwell.iter().find_map(|sight| match sight.has_started {
             true => sight.confirmed_trouble(),
+            false if matches!(sight.trouble_for(Duration::ZERO), Some(Trouble::NotYetListening(_))) => None,
             false if is_outage => sight.trouble_for(SLOW_START),
             false => sight.trouble_for(self.allowance(sight)),
         });
@@ -266,6 +266,9 @@ impl<'a> Case<'a> {
         let say = |says: String, advice: String| Finding { about: Topic::Route, says, advice };
         let (url, answer) = match trouble {
             Trouble::Answer { url, answer } => (url, answer),
+            Trouble::NotYetListening(port) => {
+                return say(format!("Nothing listens on {port} in {who} yet."), String::new());
+            }
             Trouble::RouteClosed(port) | Trouble::PortClosed(port) => {
                 let published =
                     Target::published(self.service).find(|target| *trouble == Trouble::PortClosed(target.port));
@@ -373,12 +376,7 @@ impl<'a> Case<'a> {
     }
 
     fn was_down(&self) -> bool {
-        self.before.outage().is_some() && !self.follows_failure() && self.has_good_revision()
-    }
-
-    fn has_good_revision(&self) -> bool {
-        let good = self.view.last_good(self.stack());
-        good.is_some_and(|good| good.content.services.contains_key(&self.service.spec.name))
+        self.before.outage().is_some() && !self.follows_failure() && has_good_revision(self.view, self.service)
     }
 
     fn is_stack_written(&self) -> bool {
@@ -433,9 +431,6 @@ impl<'a> Case<'a> {
         }
         for (task, sight) in &new {
             let State::Troubled { trouble, since, until } = &sight.state else { continue };
-            if self.is_tolerated(trouble) {
-                continue;
-            }
             let Finding { says, advice, .. } = self.describe(trouble);
             // A service that is yet to come may be the missing one, unless it waits for this task.
             let may_fail = self.is_stack_written() || task.is_on_probation || self.recovery.is_some();
@@ -443,7 +438,12 @@ impl<'a> Case<'a> {
             let is_inherited = *since < begun && self.release.is_some() && !self.was_down();
             let since = if is_inherited { self.last_start().max(begun) } else { *since };
             let since = since.max(self.recovery.unwrap_or_default());
-            if may_fail && until.since(self.stack_settles_at().max(since)) >= self.allowance(sight) {
+            let waited = until.since(self.stack_settles_at().max(since));
+            if let Some(limit) = self.wait_for_optional_port(trouble, sight) {
+                if waited >= limit {
+                    continue;
+                }
+            } else if may_fail && waited >= self.allowance(sight) {
                 return failed(
                     &says,
                     &format!("{advice} The label skep.update-deadline gives a slow start more time."),
@@ -466,9 +466,13 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Compose does not mind a published port that is closed. It counts only if the old release listened on one.
-    fn is_tolerated(&self, trouble: &Trouble) -> bool {
-        matches!(trouble, Trouble::PortClosed(_)) && !self.before.has_served
+    /// Returns how long the proof waits for a port that has served no visitor. Such a port fails no release, because
+    /// Compose does not mind it either.
+    fn wait_for_optional_port(&self, trouble: &Trouble, sight: &Sight) -> Option<Duration> {
+        let is_optional = matches!(trouble, Trouble::PortClosed(_) | Trouble::NotYetListening(_));
+        // A port that the last tasks have never opened must not slow every deploy down.
+        let limit = if self.before.outage().is_some() { WRONG_ANSWER } else { self.limited(SILENT_START) };
+        (is_optional && !self.before.has_served).then(|| limit.min(self.allowance(sight)))
     }
 
     /// Whether the deploy will remove a service with routes at its end. A renamed one has the same until then.

@@ -7,6 +7,7 @@
 //! The caller runs [`Visitor::step`], writes its changes, carries out its orders, and passes each result to
 //! [`Visitor::take`]. The answers stay in the leader's memory. A new leader keeps each verdict until it has its own.
 
+mod backends;
 mod comeback;
 mod judge;
 mod sight;
@@ -19,10 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use self::backends::{expected_ports, is_backend};
 pub use self::comeback::start_proof;
 use self::judge::Case;
 pub use self::sight::PAGE_TIMEOUT;
-use self::sight::{PERIOD, RELEASE_PERIOD, Sight};
+use self::sight::{PERIOD, RELEASE_PERIOD, Sight, Watch};
 pub use self::sites::{Page, Sites};
 use self::traffic::Window;
 use crate::stacks::{is_going_back, recovery_of, recovery_proof, release_of, restarted_dependencies, rollout_of};
@@ -138,7 +140,9 @@ impl Visitor {
         let sites = Sites::of(view);
         self.count(&sites, now);
         let awaited = awaited_services(view, &sites);
-        let is_judged = |id: &ServiceId| sites.by_service.contains_key(id) || awaited.contains(id);
+        let backends = BTreeSet::from_iter(view.services().filter(|it| is_backend(view, &sites, it)).map(|it| &it.id));
+        let is_judged =
+            |id: &ServiceId| sites.by_service.contains_key(id) || backends.contains(id) || awaited.contains(id);
         self.sights
             .retain(|id, _| view.task(id).is_some_and(|task| is_judged(&task.service_id) && is_checked(view, task)));
         self.windows.retain(|id, _| is_judged(id));
@@ -163,9 +167,10 @@ impl Visitor {
             let tasks = Vec::from_iter(view.tasks_of_service(&service.id).filter(|task| is_checked(view, task)));
             let before = last_verdict(view, service);
             let is_awaited = awaited.contains(&service.id);
+            let expected = backends.contains(&service.id).then(|| expected_ports(view, service, &before));
+            let watch = Watch { site, service, verdict: &before, release: release.or(recovery), is_awaited, expected };
             for task in &tasks {
-                let sight = self.sights.entry(task.id.clone()).or_insert_with(|| Sight::new(task, now));
-                sight.follow(site, service, task, &before, release.or(recovery), is_awaited);
+                self.sights.entry(task.id.clone()).or_insert_with(|| Sight::new(task, now)).follow(&watch, task);
             }
             let tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, &self.sights[&task.id])));
             let case = Case {
@@ -222,7 +227,8 @@ impl Visitor {
     }
 
     fn order(&mut self, view: &View, counting_period: Option<Duration>, round: &mut Round, now: Timestamp) {
-        let period = PERIOD * self.sights.len().div_ceil(TASKS_PER_PERIOD).max(1) as u32;
+        let checked = self.sights.values().filter(|sight| sight.needs_checks()).count();
+        let period = PERIOD * checked.div_ceil(TASKS_PER_PERIOD).max(1) as u32;
         let mut questions = BTreeMap::<&NodeId, Vec<(TaskId, String)>>::new();
         for (id, sight) in &mut self.sights {
             let Some(task) = view.task(id) else { continue };

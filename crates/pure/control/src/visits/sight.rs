@@ -10,6 +10,7 @@ use skep_model::service::{Protocol, PublishMode, Service};
 use skep_model::task::Task;
 use skep_model::verdict::{PageAnswer, SiteVerdict, is_server_fault};
 
+use super::backends::ExpectedPorts;
 use super::sites::{Page, Site};
 use crate::explain::probes::Target;
 
@@ -25,6 +26,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(25);
 pub const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Least time between the two failed checks that confirm trouble.
 const CONFIRMATION: Duration = Duration::from_secs(3);
+/// Time after which a task counts as started, whatever it does.
+const LONG_RUN: Duration = Duration::from_mins(10);
+/// The lowest port that the kernel hands out by itself. Such ports differ from task to task.
+pub(super) const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Trouble {
@@ -32,6 +37,8 @@ pub(super) enum Trouble {
     RouteClosed(u16),
     /// The same for a published port.
     PortClosed(u16),
+    /// A backend's new task has not opened this port, and still has time for that.
+    NotYetListening(u16),
     Answer {
         url: String,
         answer: PageAnswer,
@@ -49,6 +56,19 @@ pub(super) enum State {
         since: Timestamp,
         until: Timestamp,
     },
+}
+
+/// The facts about a service that decide how its tasks are checked.
+pub(super) struct Watch<'a> {
+    pub(super) site: &'a Site,
+    pub(super) service: &'a Service,
+    pub(super) verdict: &'a SiteVerdict,
+    /// The beginning of its deploy or rollback, while that is under way.
+    pub(super) release: Option<Timestamp>,
+    /// True if another service waits until this one listens.
+    pub(super) is_awaited: bool,
+    /// Only for a backend.
+    pub(super) expected: Option<ExpectedPorts>,
 }
 
 /// The timing of one kind of check.
@@ -100,8 +120,11 @@ impl Turn {
 
 impl Sight {
     pub(super) fn new(task: &Task, now: Timestamp) -> Self {
-        const LONG_RUN: Duration = Duration::from_mins(10);
         Self { first_seen: now, has_started: now.since(task.meta.updated_at) > LONG_RUN, ..Self::default() }
+    }
+
+    pub(super) fn needs_checks(&self) -> bool {
+        self.wants_listeners || !self.pages.is_empty()
     }
 
     pub(super) fn is_well(&self) -> bool {
@@ -138,15 +161,8 @@ impl Sight {
     }
 
     /// Takes the service's present routes and ports, and judges the last answers by them.
-    pub(super) fn follow(
-        &mut self,
-        site: &Site,
-        service: &Service,
-        task: &Task,
-        verdict: &SiteVerdict,
-        release: Option<Timestamp>,
-        is_awaited: bool,
-    ) {
+    pub(super) fn follow(&mut self, watch: &Watch<'_>, task: &Task) {
+        let Watch { site, service, verdict, release, is_awaited, ref expected } = *watch;
         self.release = release;
         let attachment = task.networks.iter().find(|own| Some(&own.network_id) == site.network.as_ref());
         self.address = attachment.map(|own| own.address.addr());
@@ -175,7 +191,10 @@ impl Sight {
         let has_other_way =
             !site.routed.is_empty() || Target::published(service).any(|target| target.protocol != Protocol::Tcp);
         let is_refused = self.answers.iter().any(|(_, answer)| *answer == PageAnswer::Refused);
-        self.wants_listeners = is_awaited || is_refused || !published.is_empty() || !silent_ports.is_empty();
+        // A backend's ports matter only to its successors, so the looks end once it has had time to open all.
+        let is_young_backend = expected.is_some() && self.look.known_at.since(task.meta.updated_at) < LONG_RUN;
+        self.wants_listeners =
+            is_awaited || is_young_backend || is_refused || !published.is_empty() || !silent_ports.is_empty();
         // A host of an older release never tells the listeners.
         let lacks_listeners = self.wants_listeners
             && self.listeners.is_none()
@@ -190,7 +209,8 @@ impl Sight {
                 .needed_ports(service)
                 .find(|port| published.contains(port) && !self.listens_on(*port))
                 .or(published.first().copied().filter(|_| is_shut));
-            of_route.or(needed.map(Trouble::PortClosed))
+            let unopened = expected.as_ref().and_then(|expected| self.unopened_port(expected));
+            of_route.or(needed.map(Trouble::PortClosed)).or(unopened.map(Trouble::NotYetListening))
         });
         let found = self
             .bad_answer(verdict)
@@ -204,6 +224,13 @@ impl Sight {
             (Some((trouble, until)), State::Unknown | State::Well) => State::Troubled { trouble, since: until, until },
         };
         self.has_started |= self.is_well();
+    }
+
+    /// A task that listens on a new port has other settings than the last, and is not held to their ports.
+    fn unopened_port(&self, expected: &ExpectedPorts) -> Option<u16> {
+        let has_new_port = self.open_ports().any(|port| port < FIRST_EPHEMERAL_PORT && !expected.ports.contains(&port));
+        let has_time = !self.has_started && self.look.known_at.since(self.first_seen) < expected.patience;
+        expected.ports.iter().copied().find(|port| !self.listens_on(*port)).filter(|_| has_time && !has_new_port)
     }
 
     /// Takes the image's only exposed port. Release 0.2.0 always took 80, so a task that listens only there keeps it.
