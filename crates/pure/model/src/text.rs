@@ -37,7 +37,8 @@ pub fn nearest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Opt
 /// Returns the error for a name that is none of a stack's services, which have their names of the Compose file.
 pub fn no_such_service(stack: &str, typed: &str, names: &[&str]) -> String {
     let advice = nearest(typed, names.iter().copied()).map(|near| format!(". Did you mean {near}?"));
-    format!("the stack {stack} {NO_SERVICE} {typed}: it has {}{}", names.join(", "), advice.unwrap_or_default())
+    let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    format!("the stack {stack} {NO_SERVICE} {typed}: it has {names}{}", advice.unwrap_or_default())
 }
 
 /// The words by which a client knows [`no_such_service`].

@@ -301,3 +301,27 @@ fn a_first_deploy_waits_until_a_database_listens() {
         json!({"image": "mariadb", "environment": {"PORTS": "3306", "DELAY": "40"}, "volumes": ["/var/lib/mysql"]});
     assert!((40..50).contains(&seconds_of_deploy(&mut Website::new(), database)));
 }
+
+#[test]
+fn a_restart_keeps_a_sites_only_task_until_its_successor_answers() {
+    let mut website = deployed(&only(site(json!({"DELAY": "12"}))));
+    let old = website.serving("web");
+    website.visit(&[FRONT_PAGE], OFTEN);
+    website.restart();
+    website.pass(Duration::from_secs(20));
+    let new = website.serving("web");
+    assert!(new.len() == 1 && new != old, "{old:?} {new:?}");
+    assert_no_visitor_got_an_error(&website);
+}
+
+#[test]
+fn a_site_that_opens_another_port_first_has_the_whole_time_to_start() {
+    let compose = |word: &str| {
+        let mut web = server(json!({"EARLY_PORT": "4369", "DELAY": "70", "WORD": word}));
+        web["deploy"]["labels"] = json!({"skep.http": "http://shop.test", "skep.http.port": "8080"});
+        only(web)
+    };
+    let mut website = deployed(&compose("first"));
+    assert_eq!(website.exit_code(), 0);
+    assert_eq!(website.deploy(&compose("second")), Outcome::Deployed);
+}

@@ -99,6 +99,15 @@ impl Website {
         self.finish()
     }
 
+    /// Asks for a restart of the stack, and returns at once.
+    pub(crate) fn restart(&mut self) {
+        let service = self.swarm.view().service_named(&format!("{STACK}_web")).expect("it is deployed");
+        let (service_id, mut spec) = (service.id.clone(), Box::new(service.spec.clone()));
+        spec.task.force_update += 1;
+        self.swarm.commit(vec![skep_store::Change::SetServiceSpec { service_id, spec }]);
+        self.swarm.settle();
+    }
+
     fn finish(&mut self) -> Outcome {
         let begun = self.swarm.now;
         loop {

@@ -43,7 +43,7 @@ pub(crate) use self::lookup::{
 };
 pub use self::progress::{ServiceProgress, Step, progress};
 pub use self::proof::proof;
-pub(crate) use self::proof::{needs_probation, recovery_of, recovery_proof, release_of};
+pub(crate) use self::proof::{is_restarting, needs_probation, recovery_of, recovery_proof, release_of};
 pub(crate) use self::rollback::keeps_new_image;
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::service::Service;
-use skep_model::stack::Phase;
+use skep_model::service::{Service, ServiceSpec, UpdateState};
 use skep_model::stack::chores::ServiceStop;
-use skep_model::task::Task;
+use skep_model::stack::{Phase, Stack};
+use skep_model::task::{Task, TaskSpec};
 use skep_model::verdict::ProofState;
 use skep_model::{TaskId, Timestamp};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::lookup::{is_going_back, rollout_of, stack_of};
 use crate::census::patience;
@@ -72,6 +72,21 @@ pub fn proof<'a>(view: &'a View, service: &Service) -> Option<&'a ProofState> {
     (Some(release.begun) == release_of(view, service)).then_some(&release.state)
 }
 
+/// Whether a service of `skep deploy` is being restarted, which changes nothing but its tasks.
+pub(crate) fn is_restarting(view: &View, service: &Service) -> bool {
+    let is_under_way = service.update_status.as_ref().is_none_or(|update| update.state == UpdateState::Updating);
+    let is_forced = |old: &ServiceSpec| {
+        let task = &service.spec.task;
+        old.task.force_update != task.force_update
+            && TaskSpec { force_update: task.force_update, ..old.task.clone() } == *task
+    };
+    is_under_way
+        && view.format() >= Format::FOURTH
+        && service.spec.workload.is_none()
+        && stack_of(service).is_some_and(|stack| view.get::<Stack>(stack).is_some_and(|it| it.status.rollout.is_none()))
+        && service.previous_spec.as_deref().is_some_and(is_forced)
+}
+
 /// Whether a new task must answer the leader before it gets visitors. That needs an old task that serves meanwhile.
 pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&TaskId>) -> bool {
     let is_served =
@@ -84,7 +99,9 @@ pub(crate) fn needs_probation(view: &View, service: &Service, replaced: Option<&
     };
     let stays =
         |task: &Arc<Task>| view.is_up(task) && task.spec_version != service.spec_version && Some(&task.id) != replaced;
-    let is_judged = |stored: &Service| release_of(view, stored).or_else(|| recovery_of(view, stored)).is_some();
+    let is_judged = |stored: &Service| {
+        release_of(view, stored).or_else(|| recovery_of(view, stored)).is_some() || is_restarting(view, stored)
+    };
     view.service(&service.id).is_some_and(|stored| stored.spec_version == service.spec_version && is_judged(stored))
         && view.tasks_of_service(&service.id).any(stays)
         // Last, because it reads the whole stack.

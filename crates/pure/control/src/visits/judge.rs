@@ -337,7 +337,8 @@ impl<'a> Case<'a> {
                 Some(WRONG_ANSWER)
             }
             Some(Trouble::Answer { answer: PageAnswer::Broken(_), .. }) => Some(WRONG_PORT),
-            Some(Trouble::RouteClosed(port) | Trouble::PortClosed(port)) => {
+            // Without an earlier task no port is unknown. RabbitMQ opens two others long before that of its site.
+            Some(Trouble::RouteClosed(port) | Trouble::PortClosed(port)) if self.before.has_served => {
                 sight.listens_in_place_of(*port, is_expected).then_some(WRONG_PORT)
             }
             Some(_) | None => None,

@@ -27,7 +27,9 @@ pub use self::sight::PAGE_TIMEOUT;
 use self::sight::{PERIOD, RELEASE_PERIOD, Sight, Watch};
 pub use self::sites::{Page, Sites};
 use self::traffic::Window;
-use crate::stacks::{is_going_back, recovery_of, recovery_proof, release_of, restarted_dependencies, rollout_of};
+use crate::stacks::{
+    is_going_back, is_restarting, recovery_of, recovery_proof, release_of, restarted_dependencies, rollout_of,
+};
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::Service;
 use skep_model::task::Task;
@@ -187,7 +189,7 @@ impl Visitor {
             };
             let verdict = case.verdict(self.windows.entry(service.id.clone()).or_insert_with(|| Window::new(now)));
             // A failed release's tasks must not get visitors while they wait for their rollback.
-            let is_over = release.is_none() && !is_going_back(view, service);
+            let is_over = release.is_none() && !is_going_back(view, service) && !is_restarting(view, service);
             let is_needed = !view.tasks_of_service(&service.id).any(|task| view.is_up(task));
             let is_unproven_site = !verdict.has_served && sites.by_service.contains_key(&service.id);
             // A rollback goes through even if its version does not serve.

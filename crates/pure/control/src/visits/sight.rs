@@ -157,7 +157,9 @@ impl Sight {
 
     /// Whether it listens on a port that is not expected, or on this one only for itself.
     pub(super) fn listens_in_place_of(&self, port: u16, is_expected: impl Fn(u16) -> bool) -> bool {
-        self.open_ports().any(|open| !is_expected(open)) || self.listeners.iter().flatten().any(|it| it.port == port)
+        let has_port = self.listeners.iter().flatten().any(|it| it.port == port);
+        // The port may have opened since the last request was refused.
+        !self.listens_on(port) && (has_port || self.open_ports().any(|open| !is_expected(open)))
     }
 
     /// Takes the service's present routes and ports, and judges the last answers by them.

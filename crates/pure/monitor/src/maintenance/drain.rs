@@ -37,6 +37,7 @@ pub fn remaining(view: &View, node: &Node, followed: &[ServiceId], now: Timestam
     let mut remaining = remaining_volumes(view, node, now);
     let services = BTreeSet::from_iter(view.tasks_of_node(&node.id).map(|task| &task.service_id).chain(followed));
     for service in services {
+        let before = remaining.len();
         let mut slots = BTreeMap::<_, Vec<&Task>>::new();
         for task in view.tasks_of_service(service).filter(|task| task.slot.is_some() || is_on(task, node)) {
             slots.entry(task.slot).or_default().push(task);
@@ -45,8 +46,22 @@ pub fn remaining(view: &View, node: &Node, followed: &[ServiceId], now: Timestam
             tasks.sort_by_key(|task| Reverse(task.meta.created_at));
             remaining.extend(of_slot(view, node, &tasks, followed.contains(service)));
         }
+        if remaining.len() == before && followed.contains(service) {
+            remaining.extend(view.service(service).and_then(|moved| unanswering(view, moved, now)));
+        }
     }
     remaining
+}
+
+/// A drain waits for the same proof as a restart.
+fn unanswering(view: &View, service: &skep_model::service::Service, now: Timestamp) -> Option<Remainder> {
+    let proof = skep_control::visits::start_proof(view, service, now);
+    (proof == skep_model::overview::StartProof::Pending).then(|| Remainder {
+        name: format!("service {}", service.spec.name),
+        state: "runs elsewhere, and does not answer yet".to_owned(),
+        service: Some(service.id.clone()),
+        ..Remainder::default()
+    })
 }
 
 fn is_on(task: &Task, node: &Node) -> bool {

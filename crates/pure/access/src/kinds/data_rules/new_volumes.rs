@@ -42,7 +42,8 @@ pub(super) fn name(swarm: &Comparison<'_>, revision: &Revision, plan: &DataPlan,
     let (is_new_stack, earlier) = (view.services_of(stack).next().is_none(), swarm.past_volumes(stack));
     let is_namesake = |old: &str, new: &str| {
         let other = new.strip_prefix(stack).filter(|key| key.starts_with('_')).and_then(|key| old.strip_suffix(key));
-        other.is_some_and(|other| may_be_same_project(view, other, stack, content))
+        // No stack's name has a dot, but the volumes for its folders do.
+        other.is_some_and(|other| !other.contains('.') && may_be_same_project(view, other, stack, content))
     };
     let of_twins = if is_new_stack { volumes_of_twins(view, stack, content, &new) } else { BTreeSet::new() };
     let (mut left, mut namesakes) = (BTreeSet::new(), BTreeSet::new());

@@ -6,6 +6,8 @@ use crate::path::clean;
 use crate::storage::is_within;
 use crate::task::ContainerSpec;
 
+const LOAD: &str = "load && after_load";
+
 /// A container that runs a known server.
 #[derive(Clone, Copy)]
 pub struct Database<'a> {
@@ -55,7 +57,12 @@ impl<'a> Database<'a> {
 
     /// Loads the output of [`Self::dump_command`] into a new server.
     pub fn load_command(self) -> String {
-        self.command("load && after_load")
+        self.command(LOAD)
+    }
+
+    /// Whether this is the [`Self::load_command`] of any container.
+    pub fn is_load_command(command: &str) -> bool {
+        command.ends_with(LOAD)
     }
 
     /// Extends a user's own command that loads a dump, so that the image starts on the result.

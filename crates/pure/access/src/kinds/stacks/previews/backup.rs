@@ -63,6 +63,9 @@ fn restoration(view: &View, source: &str, spec: &ServiceSpec, mount: HomedMount)
     restoration.snapshot.details.labels = mount.labels;
     if let Some(loader) = &mut restoration.loader {
         loader.task = isolated(&spec.task, &loader.load.mount_point);
+        // The command has the password of the server's own command line, which is another in a preview.
+        let database = Database::of(&spec.task.container).filter(|_| Database::is_load_command(&loader.load.command));
+        database.into_iter().for_each(|database| loader.load.command = database.load_command());
     }
     Ok(restoration)
 }
