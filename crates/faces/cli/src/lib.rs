@@ -16,6 +16,7 @@ mod complete;
 mod consent;
 mod context;
 mod credentials;
+mod df;
 mod disk;
 mod docker_hint;
 pub mod entry;
@@ -149,7 +150,7 @@ pub enum Command {
     WithToken(with_token::WithToken),
     /// Upgrade, back up and restore the swarm itself
     Swarm(Group<swarm::SwarmCommand>),
-    /// List nodes, drain one for maintenance, and bring it back
+    /// List nodes, reboot them one by one, drain one for maintenance, and bring it back
     Node(Group<node::NodeCommand>),
     /// List services, and explain what is wrong with one
     Service(Group<service::ServiceCommand>),
@@ -224,7 +225,7 @@ impl Command {
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Node(group) => {
                 let api = Api::of(&group.daemon)?;
-                suggest::near_names(&api, "/nodes", node::run(api.clone(), group.command).await).await?;
+                suggest::near_names(&api, "/nodes", node::run(api.clone(), &group.daemon, group.command).await).await?;
             }
             Self::Service(group) => {
                 let api = Api::of(&group.daemon)?;

@@ -24,11 +24,18 @@ pub enum NodeCommand {
     /// List the nodes
     #[command(visible_alias = "list")]
     Ls(List),
+    /// Show what fills a node's disk, and what can go
+    Df(crate::df::Df),
     /// Drain a node, and wait until its tasks run elsewhere and its volumes have moved
     ///
     /// It asks first if a volume cannot move. It exits with 1 and the reasons if a task or volume has nowhere to go.
     /// The node stays drained then, as after a time-out or Ctrl-C.
     Drain(Drain),
+    /// Reboot the servers one by one over SSH, and wait for the swarm after each
+    ///
+    /// No node is drained, so no data moves: a database is away until its host is back. Workers go first, and the
+    /// leader last. It stops at the first host after which the swarm is unwell.
+    Reboot(crate::provision::Reboot),
     /// Let a node take tasks again, and wait until it is ready
     Activate {
         /// Hostname or id of the node
@@ -57,10 +64,12 @@ pub struct Drain {
     format: Format,
 }
 
-pub(crate) async fn run(api: Api, command: NodeCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(api: Api, daemon: &crate::context::Daemon, command: NodeCommand) -> anyhow::Result<()> {
     match command {
         NodeCommand::Ls(list) => crate::listing::nodes(&api, &list).await,
+        NodeCommand::Df(df) => df.run(&api).await,
         NodeCommand::Drain(drain) => drain.run(&api).await,
+        NodeCommand::Reboot(reboot) => Box::pin(reboot.run(daemon)).await,
         NodeCommand::Activate { node, timeout } => activate(&api, &inspect(&api, &node).await?, timeout).await,
     }
 }

@@ -1,4 +1,5 @@
-//! `skep setup` and `skep takeover`. The crate `provision` decides; these modules reach the hosts and the user.
+//! `skep setup`, `skep takeover` and `skep node reboot`. The crate `provision` decides; these modules reach the hosts
+//! and the user.
 //!
 //! ```text
 //!   setup, takeover -> fleet (all hosts at once) -> host (`skep provision` on one) -> ssh
@@ -9,9 +10,13 @@ mod extras;
 mod fleet;
 mod host;
 mod readiness;
+mod reboot;
 mod setup;
 mod ssh;
 mod takeover;
+mod uninstall;
 
+pub(crate) use self::downloads::Downloads;
+pub(crate) use self::reboot::Reboot;
 pub(crate) use self::setup::Setup;
 pub(crate) use self::takeover::Takeover;

@@ -20,7 +20,7 @@ pub enum SwarmCommand {
     JoinToken(JoinTokenCommand),
     #[command(flatten)]
     Backup(BackupCommand),
-    /// Upgrade all hosts to a program or package, one after the other; containers keep running
+    /// Upgrade all hosts to a release, one after the other; containers keep running
     ///
     /// Every host checks the file first. Workers are upgraded before managers, and the leader last. The upgrade stops
     /// at the first host after which the swarm is unwell. A host whose new daemon does not come up gets its old program

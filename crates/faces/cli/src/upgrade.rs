@@ -6,18 +6,22 @@
 mod file;
 mod host;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueHint};
+use skep_api::node::Node;
 use skep_api::upkeep::{MAX_INSTALL_SECONDS, RunningProgram, UpgradeHost, UpgradePlan};
+use skep_provision::release::Format;
 
 use self::file::Upload;
 use self::host::{Host, Outcome, POLL_PERIOD};
 use crate::api::Api;
 use crate::consent::{self, Consent};
 use crate::format::List;
+use crate::provision::Downloads;
 use crate::time::seconds;
 use crate::{complete, node};
 
@@ -27,9 +31,10 @@ const BY_HAND: &str = "Upgrade such hosts by hand once, workers first and the le
 
 #[derive(Args)]
 pub struct Upgrade {
-    /// The program, a release's .tar.gz, a .deb or an .rpm; at most 1 GiB. Its signature is FILE.minisig
-    #[arg(value_hint = ValueHint::FilePath)]
-    file: PathBuf,
+    /// URL or folder of a release, or one file of at most 1 GiB: the program, a .tar.gz, a .deb or an .rpm, with its
+    /// signature in FILE.minisig [default: where this client came from]
+    #[arg(value_name = "RELEASE", value_hint = ValueHint::AnyPath)]
+    release: Option<PathBuf>,
     /// Have every host check the file, which runs the program in it, but replace nothing
     #[arg(long)]
     dry_run: bool,
@@ -68,13 +73,47 @@ fn report(node: &UpgradeHost, text: &str) {
 
 impl Upgrade {
     pub(crate) async fn run(&self, api: Api) -> anyhow::Result<()> {
-        let file = Upload::open(&self.file, self.sha256.as_deref())
-            .with_context(|| format!("cannot use {}", self.file.display()))?;
-        let plan = self.plan_if_well(&api).await.context("nothing was changed")?;
-        let mut hosts = self.survey(&api, &plan).await.context("nothing was changed")?;
+        let place = self.release.as_ref().map(|path| path.to_string_lossy());
+        let is_release = |place: &str| place.contains("://") || Path::new(place).is_dir();
+        if let Some(file) = self.release.as_ref().filter(|_| !place.as_deref().is_some_and(is_release)) {
+            return self.install_file(&api, file, &self.nodes).await;
+        }
+        ensure!(
+            self.sha256.is_none(),
+            "--sha256 is for one file. Those of a release are checked against its SHA256SUMS"
+        );
+        let from_variable = crate::known_swarms::variable("SKEP_DOWNLOADS");
+        let downloads = Downloads::new(place.as_deref().or(from_variable.as_deref()))?;
+        let mut files = BTreeMap::<PathBuf, Vec<String>>::new();
+        for node in self.chosen_nodes(&api).await? {
+            // The upgrade itself names a host that does not answer.
+            let running = host::running(&api, &UpgradeHost { id: node.id.clone(), ..UpgradeHost::default() }).await;
+            let format = Format::of_name(&running.unwrap_or_default().package);
+            let file = downloads.upgrade_for(format, &node.description.platform.architecture);
+            files.entry(file.context("nothing was changed")?).or_default().push(node.id);
+        }
+        for (file, nodes) in files {
+            Box::pin(self.install_file(&api, &file, &nodes)).await?;
+        }
+        Ok(())
+    }
+
+    async fn chosen_nodes(&self, api: &Api) -> anyhow::Result<Vec<Node>> {
+        if self.nodes.is_empty() {
+            return api.get("/nodes").await;
+        }
+        futures_util::future::try_join_all(self.nodes.iter().map(|reference| node::inspect(api, reference))).await
+    }
+
+    /// Upgrades these nodes, or else all.
+    async fn install_file(&self, api: &Api, path: &Path, nodes: &[String]) -> anyhow::Result<()> {
+        let file =
+            Upload::open(path, self.sha256.as_deref()).with_context(|| format!("cannot use {}", path.display()))?;
+        let plan = self.plan_if_well(api).await.context("nothing was changed")?;
+        let mut hosts = Self::survey(api, &plan, nodes).await.context("nothing was changed")?;
         let order = Vec::from_iter(hosts.iter().map(|host| format!("{} ({})", host.node.hostname, host.node.role)));
         consent::explain(&[
-            format!("{} has the SHA-256 {}.", self.file.display(), file.digest),
+            format!("{} has the SHA-256 {}.", path.display(), file.digest),
             format!("An upgrade restarts the daemons, but no container, in this order: {}.", order.join(", ")),
         ]);
         if !self.dry_run && !self.consent.force {
@@ -82,12 +121,12 @@ impl Upgrade {
             consent::ask()?;
         }
         api.post(&format!("{PLAN}?digest={}&dry-run={}", file.digest, self.dry_run), &()).await?;
-        let mut result = check_all(&api, &mut hosts, &file, plan.state_format, self.dry_run).await;
+        let mut result = check_all(api, &mut hosts, &file, plan.state_format, self.dry_run).await;
         if result.is_ok() && !self.dry_run {
-            result = self.install_all(&api, &mut hosts).await;
+            result = self.install_all(api, &mut hosts).await;
         }
         for host in &hosts {
-            host.discard(&api).await;
+            host.discard(api).await;
         }
         let printed = self.list.print(&["Hostname", "Role", "Version", "Outcome"], &hosts);
         result.and(printed)
@@ -110,9 +149,9 @@ impl Upgrade {
     }
 
     /// Returns the chosen hosts with the programs that they run.
-    async fn survey(&self, api: &Api, plan: &UpgradePlan) -> anyhow::Result<Vec<Host>> {
+    async fn survey(api: &Api, plan: &UpgradePlan, nodes: &[String]) -> anyhow::Result<Vec<Host>> {
         let mut chosen = Vec::new();
-        for reference in &self.nodes {
+        for reference in nodes {
             let id = node::inspect(api, reference).await?.id;
             ensure!(plan.hosts.iter().any(|node| node.id == id), "node {reference} has left the swarm");
             chosen.push(id);

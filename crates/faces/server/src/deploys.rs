@@ -43,6 +43,11 @@ impl Host for ServerState {
         })
     }
 
+    fn free_memory(&self) -> std::collections::BTreeMap<skep_model::NodeId, u64> {
+        let of_view = |view| skep_os::locked(&self.observer().metrics).free_memory(&view);
+        self.node().view().map(of_view).unwrap_or_default()
+    }
+
     fn network_options(&self) -> Labels {
         self.about().default_network_options.get("overlay").cloned().unwrap_or_default()
     }

@@ -26,6 +26,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::swarm::routes,
         routes::nodes::routes,
         routes::maintenance::routes,
+        routes::disk::routes,
         routes::services::routes,
         routes::explain::routes,
         routes::automation::routes,

@@ -265,6 +265,10 @@ async fn serve(
     let mut engine_config = settings.engine_config()?;
     engine_config.supervisor_args.extend(["--open-files".to_owned(), open_files.to_string()]);
     let engine = Engine::open(engine_config, Arc::new(sandboxes.clone())).await.context("cannot start the engine")?;
+    // A parent that the user has named has the user's limits.
+    if config.cgroup_parent.is_empty() {
+        tokio::spawn(engine.clone().keep_memory_for_host());
+    }
     tokio::spawn(freeze_guard::keep(engine.clone(), settings.launcher()?));
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     upgrade_supervisor(&engine, &program).await;

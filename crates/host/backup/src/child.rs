@@ -37,6 +37,8 @@ pub struct Child {
     last: Option<Event>,
 }
 
+type OnStart = Box<dyn FnOnce(u32) + Send>;
+
 /// The way of a hook's output into its job. If it is dropped before [`Self::end`], drop the [`Child`] too.
 pub struct HookInput(mpsc::Sender<Vec<u8>>);
 
@@ -57,6 +59,11 @@ pub async fn perform(program: &Path, job: &Job) -> Result<Outcome> {
 impl Child {
     /// Starts the job. It must be called in a runtime. If the process cannot be started, the first event is `Failed`.
     pub fn spawn(program: &Path, job: &Job) -> Self {
+        Self::spawn_with(program, job, Box::new(drop))
+    }
+
+    /// The same, but `on_start` gets the process's id before the process gets its job.
+    pub fn spawn_with(program: &Path, job: &Job, on_start: OnStart) -> Self {
         let mut command = Command::new(program);
         command.arg("backup-job").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // A terminal's Ctrl-C must reach only the daemon, so that the job can remove its lock.
@@ -71,7 +78,7 @@ impl Child {
         let (sender, events) = mpsc::unbounded_channel();
         let job = job.clone();
         let supervisor = tokio::spawn(async move {
-            let last = match supervise(command, line_of(&job), writes, &sender).await {
+            let last = match supervise(command, on_start, line_of(&job), writes, &sender).await {
                 Ok(last) => last,
                 Err(error) => {
                     let error = error.in_job(&job.description());
@@ -143,11 +150,15 @@ fn line_of(value: &impl serde::Serialize) -> Vec<u8> {
 /// Runs the process to its end, and returns its last event.
 async fn supervise(
     mut command: Command,
+    on_start: OnStart,
     job: Vec<u8>,
     writes: mpsc::Receiver<Vec<u8>>,
     events: &mpsc::UnboundedSender<Event>,
 ) -> Result<Event> {
     let mut process = command.spawn().map_err(|error| crashed(format!("its process did not start: {error}")))?;
+    if let Some(pid) = process.id() {
+        on_start(pid);
+    }
     let pipes = (process.stdin.take(), process.stdout.take(), process.stderr.take());
     let (Some(input), Some(output), Some(errors)) = pipes else { return Err(Error::internal("the job has no pipes")) };
     let feeder = tokio::spawn(feed(input, job, writes));
@@ -214,7 +225,9 @@ async fn end_of_log(mut errors: ChildStderr) -> String {
 
 fn describe_end(status: Option<ExitStatus>, log: &str) -> String {
     let end = match status.map(|status| (status.signal(), status.code())) {
-        Some((Some(libc::SIGKILL), _)) => "was killed, perhaps because the host ran out of memory".to_owned(),
+        Some((Some(libc::SIGKILL), _)) => {
+            "was killed, perhaps because the host ran out of memory: a backup goes before the services do".to_owned()
+        }
         Some((Some(signal), _)) => format!("ended by signal {signal}"),
         Some((None, Some(code))) => format!("exited with code {code} and no result"),
         _ => "gave no result".to_owned(),

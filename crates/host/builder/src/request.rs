@@ -9,6 +9,7 @@ use skep_build::plan::Options;
 use skep_build::source::Source;
 use skep_image::{RegistryAuth, normalize_platform};
 use skep_model::container::{HostConfig, Ulimit};
+use skep_model::priority;
 
 use crate::error::{Result, invalid, unsupported};
 use crate::wire::proto::Location;
@@ -132,7 +133,9 @@ impl Request {
             shm_size: number("shm-size")?,
             memory: number("memory")?,
             memory_swap: number("memswap")?,
-            cpu_shares: number("cpushares")?,
+            cpu_shares: Some(number("cpushares")?).filter(|given| *given != 0).unwrap_or(priority::LOW_CPU_SHARES),
+            blkio_weight: priority::LOW_IO_WEIGHT,
+            oom_score_adj: priority::BUILD_OOM_SCORE,
             cpu_period: number("cpuperiod")?,
             cpu_quota: number("cpuquota")?,
             cpuset_cpus: self.get("cpusetcpus").to_owned(),

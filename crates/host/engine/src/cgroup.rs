@@ -362,9 +362,13 @@ pub(crate) fn groups_of(features: &HostFeatures, parent: &str) -> Vec<String> {
     names.into_iter().collect()
 }
 
+/// Name of the group of the daemon's processes with a low priority, below the parent of the containers' groups.
+pub(crate) const BACKGROUND: &str = "background";
+
 /// Removes the daemon's own parent group if it is empty.
 pub(crate) fn remove_parent(features: &HostFeatures, parent: &str) {
     for directory in Cgroup::new(features, parent).directories {
+        let _ = std::fs::remove_dir(directory.join(BACKGROUND));
         let _ = std::fs::remove_dir(directory);
     }
 }

@@ -43,7 +43,7 @@ mod user_namespace;
 use skep_boxed::boxed;
 
 pub use config::{ContainerDefaults, EngineConfig, SandboxDriver, SeccompDefault};
-pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Frozen, Hook, Workspace};
+pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Frozen, Hook, StepEnd, Workspace};
 pub use error::{EngineError, Result};
 pub use event::{EngineEvent, EventBus, EventKind};
 pub use kernel::check as check_kernel;

@@ -16,19 +16,23 @@ impl ImageStore {
 
     /// Measures the file system of the layers. If that fails, the result has no size.
     pub fn space(&self) -> Space {
-        let Ok(disk) = rustix::fs::statvfs(self.inner.layers.scratch_root()) else { return Space::default() };
-        let used = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize);
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        Space { size: used.saturating_add(free), free }
+        let skep_os::du::FileSystem { used, free } = skep_os::du::file_system(&self.inner.layers.scratch_root());
+        let space = Space::new(used.bytes.saturating_add(free.bytes), free.bytes);
+        space.with_inodes(used.inodes.saturating_add(free.inodes), free.inodes)
     }
 
-    /// Has room made for `bytes` of a layer, and fails if they would still take from the reserve.
-    pub(super) async fn ensure_room(&self, layer: &str, bytes: u64) -> Result<()> {
+    /// Has a clean-up made if the disk is under pressure, or would be with `bytes` more.
+    pub async fn make_room(&self, bytes: u64) {
         let space = self.space();
         let is_worth_cleaning = space.to_free(bytes) > 0 && !space.is_smaller_than(bytes);
         if is_worth_cleaning && let Some(cleaner) = self.inner.cleaner.get() {
             cleaner.make_room(bytes).await;
         }
+    }
+
+    /// Has room made for `bytes` of a layer, and fails if they would still take from the reserve.
+    pub(super) async fn ensure_room(&self, layer: &str, bytes: u64) -> Result<()> {
+        self.make_room(bytes).await;
         if self.space().falls_below(Mark::Reserve, bytes) { Err(self.no_room(layer, bytes)) } else { Ok(()) }
     }
 

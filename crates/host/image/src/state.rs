@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::reference::Reference;
+use skep_model::reference::{Reference, STACK_DOMAIN};
 
 use super::config::ImageFile;
 use super::id::{DiffId, Digest, ImageId};
@@ -36,6 +36,9 @@ pub(super) struct Kept {
     /// True if `docker build` made it on this host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) built: bool,
+    /// True if it was built under a stack's name. It goes once it has lost that name and its last revision.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_of_stack: bool,
     /// True if it came from another host of the swarm.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) received: bool,
@@ -194,6 +197,7 @@ impl State {
             && let Some(image) = self.images.get_mut(&id)
         {
             image.kept.last_tagged = Some(now);
+            image.kept.is_of_stack |= image.kept.built && reference.domain == STACK_DOMAIN;
         }
         self.borrowed.remove(&reference);
         self.references.insert(reference, id)
@@ -228,6 +232,22 @@ impl State {
         // Earlier releases stored no time. They did not tell pulled images from loaded ones, but did mark fetched ones.
         let obtained = image.kept.obtained.or(image.kept.received.then_some(Timestamp::ZERO));
         obtained.filter(|_| !self.has_children(&image.id))
+    }
+
+    /// Returns the time of a stack's build that only revisions may still need. A later build has taken its name, or it
+    /// is a preview's.
+    pub(super) fn past_build(&self, image: &Image) -> Option<Timestamp> {
+        let is_of_preview = |name: &Reference| {
+            let stack = name.path.split('/').next().unwrap_or_default();
+            name.domain == STACK_DOMAIN && skep_model::stack::previews::split(stack).is_some()
+        };
+        let is_past = || self.names_of(&image.id).all(|name| name.digest.is_some() || is_of_preview(name));
+        image.kept.last_tagged.filter(|_| image.kept.is_of_stack && is_past() && !self.has_children(&image.id))
+    }
+
+    /// Returns the time at which an image arrived, if a clean-up may remove it.
+    pub(super) fn removable_since(&self, image: &Image) -> Option<Timestamp> {
+        self.obtained(image).or_else(|| self.past_build(image))
     }
 
     /// Notes the pull of an image that may have been here before.

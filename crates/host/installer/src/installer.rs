@@ -57,6 +57,8 @@ pub struct Status {
     pub is_busy: bool,
     /// Empty unless the last installation failed.
     pub failure: String,
+    /// The kind of package that seems to have installed the program: `deb`, `rpm`, or none.
+    pub package: &'static str,
 }
 
 pub struct Installer {
@@ -91,7 +93,8 @@ impl Installer {
         let digest = self.running_digest().await?.clone();
         // The guard writes its failure before it ends, so the failure is read second.
         let is_busy = self.turn().is_err();
-        Ok(Status { digest, is_busy, failure: text_or_empty(self.files.failure()) })
+        let package = crate::package::likely_kind(&self.files.program);
+        Ok(Status { digest, is_busy, package, failure: text_or_empty(self.files.failure()) })
     }
 
     /// Receives a file, and checks the program in it by running it. Replaces nothing.

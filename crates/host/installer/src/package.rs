@@ -50,6 +50,15 @@ impl Kind {
     }
 }
 
+/// Guesses from the host's files which kind of package has installed `program`: `deb`, `rpm`, or an empty text.
+pub(crate) fn likely_kind(program: &Path) -> &'static str {
+    match program == Path::new(PACKAGED_PROGRAM) {
+        true if Path::new("/var/lib/dpkg/info/skep.list").exists() => "deb",
+        true if Path::new("/var/lib/rpm").exists() => "rpm",
+        true | false => "",
+    }
+}
+
 impl Manager {
     pub(crate) fn name(self) -> &'static str {
         match self {

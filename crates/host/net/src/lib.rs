@@ -60,5 +60,5 @@ pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
 pub use relay::RelayService;
 pub use removal::remove_from_host;
-pub use sock_diag::Listeners;
+pub use sock_diag::{Accepted, Listeners};
 pub use tunnel::{TlsEnd, TunnelService};

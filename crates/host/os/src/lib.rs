@@ -12,6 +12,8 @@ pub mod clock;
 pub mod companion;
 #[cfg(target_os = "linux")]
 pub mod crashes;
+#[cfg(target_os = "linux")]
+pub mod du;
 pub mod file;
 #[cfg(target_os = "linux")]
 pub mod machine;

@@ -4,11 +4,16 @@ use std::time::{Duration, Instant};
 
 /// Installed memory in bytes; 0 if the kernel does not report it.
 pub fn total_bytes() -> u64 {
-    parse(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+    parse(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal:")
 }
 
-fn parse(meminfo: &str) -> u64 {
-    let kibibytes = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
+/// Memory that is free, or has caches that the kernel can drop; 0 if the kernel does not report it.
+pub fn available_bytes() -> u64 {
+    parse(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemAvailable:")
+}
+
+fn parse(meminfo: &str, key: &str) -> u64 {
+    let kibibytes = meminfo.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next());
     kibibytes.and_then(|number| number.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
@@ -46,7 +51,7 @@ pub fn stay_small() -> std::io::Result<()> {
 mod tests {
     #[test]
     fn memory_is_read() {
-        assert_eq!(super::parse("MemTotal:       24606000 kB\nMemFree: 1 kB\n"), 24_606_000 * 1024);
-        assert_eq!(super::parse(""), 0);
+        assert_eq!(super::parse("MemTotal:       24606000 kB\nMemFree: 1 kB\n", "MemTotal:"), 24_606_000 * 1024);
+        assert_eq!(super::parse("", "MemTotal:"), 0);
     }
 }

@@ -2,6 +2,9 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -29,19 +32,30 @@ impl Default for Body {
 }
 
 impl Body {
-    /// Wraps the body of a client's request, so that reading fails if the client sends nothing for `patience`.
-    pub(crate) fn of_client(body: Watched<Incoming>, patience: Duration) -> Self {
-        if hyper::body::Body::is_end_stream(&body) {
-            return Self::default();
-        }
-        let next = move |mut body: Watched<Incoming>| async move {
-            let Ok(frame) = tokio::time::timeout(patience, body.frame()).await else {
-                body.abandon();
-                return Err(io::Error::from(io::ErrorKind::TimedOut));
-            };
-            Ok(frame.transpose().map_err(io::Error::other)?.map(|frame| (frame, body)))
+    /// Wraps the body of a client's request, so that reading fails if no data flows either way for `patience`.
+    /// The response sets `has_sent` with each of its parts.
+    pub(crate) fn of_client(body: Watched<Incoming>, patience: Duration, has_sent: Arc<AtomicBool>) -> Self {
+        let next = move |(mut body, has_sent): (Watched<Incoming>, Arc<AtomicBool>)| async move {
+            loop {
+                has_sent.store(false, Relaxed);
+                match tokio::time::timeout(patience, body.frame()).await {
+                    Ok(frame) => {
+                        return Ok(frame.transpose().map_err(io::Error::other)?.map(|frame| (frame, (body, has_sent))));
+                    }
+                    Err(_) if has_sent.load(Relaxed) => {}
+                    Err(_) => {
+                        body.abandon();
+                        return Err(io::Error::from(io::ErrorKind::TimedOut));
+                    }
+                }
+            }
         };
-        Self::Stream(stream::try_unfold(body, next).fuse().boxed())
+        Self::Stream(stream::try_unfold((body, has_sent), next).fuse().boxed())
+    }
+
+    /// Whether all of it is in memory.
+    pub(crate) fn is_whole(&self) -> bool {
+        matches!(self, Self::Whole(_))
     }
 
     pub(crate) fn try_clone(&self) -> Option<Self> {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
@@ -72,7 +73,10 @@ pub(crate) async fn serve(
     {
         body::answer(StatusCode::OK, answer)
     } else {
-        let body = Body::of_client(body, entry.listen.read_timeout);
+        let body = match hyper::body::Body::is_end_stream(&body) {
+            true => Body::default(),
+            false => Body::of_client(body, entry.listen.read_timeout, record.has_sent.insert(Arc::default()).clone()),
+        };
         match admit(&exchange, router) {
             _ if is_dashboard => {
                 let visitor = dashboard::visitor(&entry.listen, &head.headers, client.address.ip());
@@ -176,6 +180,8 @@ pub(crate) struct Recorded {
     method: &'static str,
     status: u16,
     bytes: u64,
+    /// Tells the reader of the request's body, if there is one, that the exchange is alive.
+    has_sent: Option<Arc<AtomicBool>>,
     line: Option<(Log, Box<Line>)>,
     /// The request's slots in `inflightreq` limits, which it holds until the response has been sent.
     slots: Vec<Arc<dyn Send + Sync>>,
@@ -192,6 +198,7 @@ impl Recorded {
             method: method_label(&head.method),
             status: CLIENT_CLOSED,
             bytes: 0,
+            has_sent: None,
             line: None,
             slots: Vec::new(),
         }
@@ -251,6 +258,7 @@ impl hyper::body::Body for Recorded {
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         self.bytes += frame.iter().flatten().find_map(Frame::data_ref).map_or(0, |data| data.len() as u64);
+        self.has_sent.iter().for_each(|has_sent| has_sent.store(true, Relaxed));
         Poll::Ready(frame)
     }
 

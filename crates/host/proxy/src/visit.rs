@@ -74,7 +74,8 @@ impl Redirect {
 }
 
 async fn fetch(sockets: Arc<dyn Sockets>, visit: Visit<'_>, deadline: Instant) -> (PageAnswer, Option<Redirect>) {
-    let task = PoolMember { address: visit.address, serving: true, is_local: false, proxy: None, port: None };
+    let task =
+        PoolMember { address: visit.address, serving: true, is_local: false, proxy: None, port: None, release: 0 };
     let backend = Backend::new(visit.server.clone(), Some(task), None, sockets);
     let stream = match timeout_at(deadline, backend.dial(visit.server.port)).await {
         Ok(Ok(stream)) => stream,

@@ -86,7 +86,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::Deploy(deployment) => stacks::deploy::deploy(request, deployment),
         Intent::RollBackStack(wish) => stacks::rollback::roll_back(request, wish),
         Intent::RemoveStack { name } => stacks::removal::remove(request, name),
-        Intent::Follow { stack, source, commit } => git::follow(request, stack, source, commit),
+        Intent::Follow { stack, source, commit, files } => git::follow(request, stack, source, commit, *files),
         Intent::Unfollow { stack } => git::unfollow(request, stack),
         Intent::StoreVariables { stack, change, author, basis } => {
             stacks::variables::store(request, stack, change, author, basis)

@@ -10,7 +10,7 @@ use skep_model::reference::Reference;
 use skep_model::service::Service;
 use skep_store::View;
 
-pub(crate) const DOMAIN: &str = "skep.internal";
+pub(crate) const DOMAIN: &str = skep_model::reference::STACK_DOMAIN;
 
 /// Returns the stack that a name belongs to.
 pub fn stack_of(name: &Reference) -> Option<&str> {

@@ -69,7 +69,7 @@ pub enum Intent {
     /// The stack may be one of `docker stack deploy`.
     RemoveStack { name: String },
     /// The stack follows a branch, whose present `commit` the caller has just deployed.
-    Follow { stack: String, source: Box<GitSource>, commit: String },
+    Follow { stack: String, source: Box<GitSource>, commit: String, files: Option<skep_model::stack::git::CommitFiles> },
     Unfollow { stack: String },
     /// Changes a stack's variables, and none of its services.
     StoreVariables { stack: String, change: Box<VariableChange>, author: String, basis: String },
@@ -258,6 +258,8 @@ pub struct Deployment {
     pub scale: BTreeMap<String, u64>,
     /// Set if no revision is made: one service of the wish runs once.
     pub run: Option<RunRequest>,
+    /// True for a new commit of a followed branch. Stopped services then start only if it changes the stack.
+    pub is_followed: bool,
     pub consent: Consent,
 }
 
@@ -282,6 +284,7 @@ impl Deployment {
         Self {
             wish,
             with_old_variables: None,
+            is_followed: false,
             origin: Origin::Files,
             author: author.to_owned(),
             pull: false,

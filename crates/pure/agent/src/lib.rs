@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod backups;
+pub mod drain;
 mod guard;
 mod isolation;
 mod observation;

@@ -42,7 +42,14 @@ pub(crate) fn local_pool(pods: &PodEndpoints) -> Vec<PoolMember> {
     let local = pods.proxied.iter().filter(|(_, pod)| pod.proxy == pods.own);
     let ports = local.flat_map(|(address, pod)| pod.ports.iter().map(|port| (*address, MemberPort::OnOverlay(*port))));
     ports
-        .map(|(address, port)| PoolMember { address, serving: true, is_local: true, proxy: None, port: Some(port) })
+        .map(|(address, port)| PoolMember {
+            address,
+            serving: true,
+            is_local: true,
+            proxy: None,
+            release: 0,
+            port: Some(port),
+        })
         .collect()
 }
 

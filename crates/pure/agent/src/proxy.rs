@@ -27,8 +27,14 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
     }
     for service in set.routed.values().filter(|service| service.network.is_some()) {
         if let Some(container) = service.container {
-            let member =
-                PoolMember { address: container.address, serving: true, is_local: true, proxy: None, port: None };
+            let member = PoolMember {
+                address: container.address,
+                serving: true,
+                is_local: true,
+                proxy: None,
+                port: None,
+                release: 0,
+            };
             all.pools.insert(service.name.clone(), vec![member]);
         }
         for backend in service.routes.iter().flat_map(|routes| routes.backends()) {
@@ -50,6 +56,7 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
                 is_local,
                 proxy: address(set, &task.node_id, network),
                 port: None,
+                release: task.release,
             };
             all.pools.entry(service.name.clone()).or_default().push(member);
             all.canaries.extend(set.is_canary(&task.service_id, task_id).then_some(task.address));
@@ -90,6 +97,7 @@ fn pool(
             serving: backend.is_ready,
             is_local: backend.node.as_ref() == Some(self_node),
             proxy: None,
+            release: 0,
             port: Some(place(*backend.ports.get(&port.name)?)),
         })
     });

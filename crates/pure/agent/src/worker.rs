@@ -79,6 +79,10 @@ impl Worker {
         let others = set.nodes.iter().filter(|(id, _)| Some(*id) != own_node);
         self.isolation.know(others.filter_map(|(id, _)| set.address_of(id)).collect());
         for (id, task) in &set.tasks {
+            let is_stopping = !task.is_wanted() && !task.status.state.is_terminal();
+            if let Some(machine) = self.machines.get_mut(id).filter(|machine| is_stopping && !machine.has_left()) {
+                machine.set_drain(crate::drain::Drain::of(set, task));
+            }
             match self.machines.get(id) {
                 Some(machine) if machine.needs(task) => {
                     self.step(id, TaskEvent::Assigned(Box::new(Task::clone(task))), now, out);

@@ -1,4 +1,4 @@
-//! Draining a node and upgrading hosts. A digest is a SHA-256 in hex.
+//! Draining a node, measuring its disk and upgrading hosts. A digest is a SHA-256 in hex.
 
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +65,8 @@ pub struct RunningProgram {
     pub started_at: String,
     /// True while a program is being received, checked or installed.
     pub busy: bool,
+    /// `deb` or `rpm` if such a package seems to have installed it; otherwise empty.
+    pub package: String,
     /// The reason if the last installation failed.
     pub failure: String,
 }
@@ -87,4 +89,48 @@ pub struct InstallRequest {
     pub digest: String,
     /// The host goes back to its old program unless the new daemon is in the swarm within this time: 1 to 3600.
     pub timeout_seconds: u64,
+}
+
+/// What fills the disk of a host's data root.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DiskUse {
+    pub data_root: String,
+    pub used_bytes: u64,
+    pub free_bytes: u64,
+    /// Both numbers of inodes are 0 on a file system without a limit.
+    pub used_inodes: u64,
+    pub free_inodes: u64,
+    /// The largest comes first.
+    pub items: Vec<DiskItem>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DiskItem {
+    pub kind: DiskItemKind,
+    /// Name of the volume or container, for the kinds that have one.
+    pub name: String,
+    pub bytes: u64,
+    pub inodes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskItemKind {
+    Volume,
+    /// A volume's copies that are set aside.
+    SetAside,
+    Standby,
+    /// What a container has written outside its volumes.
+    Container,
+    Log,
+    /// The logs of removed tasks.
+    PastLogs,
+    Images,
+    BuildCache,
+    /// All that is on the same disk, but not in the data root.
+    Outside,
+    #[default]
+    State,
 }

@@ -5,17 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::NodeId;
+use skep_model::disk::is_nearly_full;
 use skep_model::images::BuildHost;
-use skep_model::node::{BUILDER_LABEL, Node, NodeState, Role, normal_architecture};
+use skep_model::node::{Availability, BUILDER_LABEL, Node, NodeState, Role, normal_architecture};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Placement, Task, TaskSpec};
 use skep_store::View;
 
 use crate::fit::fits_service;
 
+/// Another node builds only if it has this much more free memory. The asked one needs no transfer of the sources, and
+/// has the cache mounts of its last build.
+const WORTHWHILE_BYTES: u64 = 1 << 30;
+
 /// Chooses a node for each architecture on which these services may run. `asked` is the manager that has the request.
-/// It builds what no ready node may run.
-pub fn build_hosts(view: &View, asked: &NodeId, services: &BTreeMap<String, Placement>) -> Vec<BuildHost> {
+/// It builds what no ready node may run. `free_memory` has the nodes that have been measured.
+pub fn build_hosts(
+    view: &View,
+    asked: &NodeId,
+    free_memory: &BTreeMap<NodeId, u64>,
+    services: &BTreeMap<String, Placement>,
+) -> Vec<BuildHost> {
     let architecture = |node: &Node| normal_architecture(&node.description.architecture);
     let nodes = Vec::from_iter(
         view.nodes().map(|node| &**node).filter(|node| node.id == *asked || node.status.state == NodeState::Ready),
@@ -35,10 +45,16 @@ pub fn build_hosts(view: &View, asked: &NodeId, services: &BTreeMap<String, Plac
             by_architecture.entry(architecture(node)).or_default().insert(name.clone());
         }
     }
-    // A builder sees the sources and decides what the others run, so the most trusted node builds.
+    // A builder sees the sources and decides what the others run, so trust counts before room.
     let rank = |node: &&&Node| {
         let is_builder = node.spec.labels.get(BUILDER_LABEL).is_some_and(|value| value == "true");
-        (node.id == *asked, is_builder, node.role == Role::Manager, runners.contains(&node.id))
+        let is_asked = node.id == *asked;
+        let is_trusted = is_builder || is_asked || node.role == Role::Manager;
+        let is_in_service = is_asked || is_builder || node.spec.availability == Availability::Active;
+        // Without the asked node's own figure, no other is known to have more.
+        let measured = free_memory.get(&node.id).filter(|_| free_memory.contains_key(asked));
+        let room = measured.map_or(0, |bytes| *bytes) + if is_asked { WORTHWHILE_BYTES } else { 0 };
+        (is_trusted, is_in_service, !is_nearly_full(node), is_builder, room, runners.contains(&node.id))
     };
     let may_build =
         |node: &&&Node| node.id == *asked || node.spec.labels.get(BUILDER_LABEL).is_none_or(|value| value != "false");

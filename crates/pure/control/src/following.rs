@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::stack::git::{GitSource, GitStatus};
+use skep_model::stack::git::{CommitFiles, GitSource, GitStatus};
 use skep_model::stack::previews::Preview;
 use skep_model::stack::{Origin, Stack};
 use skep_store::View;
@@ -44,7 +44,9 @@ pub enum Look {
     /// The branch is at the commit that was last tried.
     Unchanged,
     /// The commit made a revision, or changed nothing.
-    Accepted { commit: String },
+    Accepted { commit: String, files: Option<CommitFiles> },
+    /// A newer commit has cancelled the build.
+    Superseded,
     /// The commit is at fault, and is not tried again.
     Refused { commit: String, reason: String },
     /// The branch cannot be read, so the next look tries again.
@@ -73,7 +75,7 @@ impl Backoff {
                 Some(Self { commit: commit.clone(), failed_at: now, pause })
             }
             Look::Waiting | Look::Failed { .. } => last,
-            Look::Unchanged | Look::Accepted { .. } | Look::Refused { .. } => None,
+            Look::Unchanged | Look::Accepted { .. } | Look::Superseded | Look::Refused { .. } => None,
         }
     }
 
@@ -100,7 +102,7 @@ pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
     let (number, commit) = from_git.find(|(_, commit)| *commit == head)?;
     if number == newest {
         // A leader may have ended between this revision and the status.
-        return Some(Look::Accepted { commit: commit.clone() });
+        return Some(Look::Accepted { commit: commit.clone(), files: None });
     }
     status.ended.get(&number)?.outcome.failure()?;
     Some(Look::Refused { commit: commit.clone(), reason: format!("it has failed as revision {number}") })
@@ -110,14 +112,20 @@ pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
 pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
     let cut = |reason: &str| format!("{reason:.MAX_REASON$}");
     let without_digits = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
+    let old = &GitStatus { building: String::new(), ..old.clone() };
     let read = GitStatus { error: String::new(), ..old.clone() };
     match look {
         Look::Unchanged => read,
         Look::Waiting => old.clone(),
-        Look::Accepted { commit } => GitStatus { commit: commit.clone(), refusal: String::new(), ..read },
+        Look::Accepted { commit, files } => {
+            GitStatus { commit: commit.clone(), refusal: String::new(), files: *files, ..read }
+        }
+        Look::Superseded => GitStatus { is_asked: true, ..read },
         // Whoever has asked for another look during this one may have mended the cause, as by setting a variable.
         Look::Refused { .. } if old.is_asked => read,
-        Look::Refused { commit, reason } => GitStatus { commit: commit.clone(), refusal: cut(reason), ..read },
+        Look::Refused { commit, reason } => {
+            GitStatus { commit: commit.clone(), refusal: cut(reason), files: None, ..read }
+        }
         // An error of git may name the time that it waited.
         Look::Failed { reason } | Look::Postponed { reason, .. }
             if without_digits(&cut(reason)) == without_digits(&old.error) =>
@@ -202,7 +210,11 @@ mod tests {
         assert_eq!(look(&["a"], "a", "b"), None);
         assert_eq!(look(&["a", "b", "-"], "b", "b"), Some(Look::Unchanged), "the rollback holds");
         assert_eq!(look(&["a", "b", "-"], "b", "c"), None);
-        assert_eq!(look(&["a", "B"], "a", "B"), Some(Look::Accepted { commit: "B".into() }), "the status was lost");
+        assert_eq!(
+            look(&["a", "B"], "a", "B"),
+            Some(Look::Accepted { commit: "B".into(), files: None }),
+            "the status was lost"
+        );
         assert!(matches!(look(&["a", "B", "c"], "c", "B"), Some(Look::Refused { .. })));
         assert_eq!(look(&["a", "B", "c"], "c", "a"), None, "the branch was reset to a good commit");
     }
@@ -231,6 +243,6 @@ mod tests {
         let unread = status_after(&refused, &failed("no answer after 12 ms"));
         assert_eq!(status_after(&unread, &failed("no answer after 7 ms")), unread);
         assert_eq!(status_after(&unread, &Look::Unchanged), refused);
-        assert_eq!(status_after(&refused, &Look::Accepted { commit: "b".into() }).problem(), "");
+        assert_eq!(status_after(&refused, &Look::Accepted { commit: "b".into(), files: None }).problem(), "");
     }
 }

@@ -165,6 +165,9 @@ pub struct EndpointRecord {
     /// Its node is down, and the swarm has given the task up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_abandoned: bool,
+    /// The task's `spec_version`, which tells the tasks of one release from those of another.
+    #[serde(default)]
+    pub release: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,9 +32,26 @@ pub enum Mark {
 pub struct Space {
     pub size: u64,
     pub free: u64,
+    /// True if `free` stands for the share of free inodes, because that is lower.
+    pub lacks_inodes: bool,
 }
 
 impl Space {
+    pub fn new(size: u64, free: u64) -> Self {
+        Self { size, free, lacks_inodes: false }
+    }
+
+    /// Makes a lack of inodes count like a lack of bytes. Some file systems have no limit, and report a total of 0.
+    #[must_use]
+    pub fn with_inodes(self, total: u64, free: u64) -> Self {
+        let Some(share) = (u128::from(self.size) * u128::from(free.min(total))).checked_div(total.into()) else {
+            return self;
+        };
+        let free = u64::try_from(share).unwrap_or(u64::MAX);
+        let is_scarce = free < self.free && free < self.bytes_at(Mark::Relief);
+        if is_scarce { Self { free, lacks_inodes: true, ..self } } else { self }
+    }
+
     pub fn bytes_at(self, mark: Mark) -> u64 {
         self.size.min(LARGEST_SCALE_BYTES) * mark as u64 / 100
     }
@@ -67,6 +84,9 @@ impl Space {
 
 impl fmt::Display for Space {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.lacks_inodes {
+            return write!(f, "{}% of its inodes free", self.free / self.size.div_ceil(100).max(1));
+        }
         write!(f, "{} free of {}", format_bytes(self.free), format_bytes(self.size))
     }
 }
@@ -91,14 +111,14 @@ mod tests {
 
     #[test]
     fn a_clean_up_begins_at_85_percent_and_goes_down_to_80() {
-        let to_free = |free, incoming| Space { size: 1000, free }.to_free(incoming);
+        let to_free = |free, incoming| Space::new(1000, free).to_free(incoming);
         assert_eq!([to_free(150, 0), to_free(149, 0), to_free(0, 0)], [0, 51, 200]);
         assert_eq!([to_free(400, 250), to_free(400, 300)], [0, 100], "what is about to arrive counts");
     }
 
     #[test]
     fn a_large_disk_with_gigabytes_free_is_left_alone() {
-        let large = |free| Space { size: 2000 * GIB, free };
+        let large = |free| Space::new(2000 * GIB, free);
         assert_eq!([large(6 * GIB).to_free(0), large(5 * GIB).to_free(0)], [0, 3 * GIB]);
         assert!(!large(2 * GIB).is_nearly_full(false) && large(GIB).is_nearly_full(false));
     }
@@ -107,10 +127,18 @@ mod tests {
     fn a_node_is_nearly_full_from_95_percent_until_it_is_back_at_92() {
         let mut is_full = false;
         let states = [60, 49, 60, 79, 80, 60].map(|free| {
-            is_full = Space { size: 1000, free }.is_nearly_full(is_full);
+            is_full = Space::new(1000, free).is_nearly_full(is_full);
             is_full
         });
         assert_eq!(states, [false, true, true, true, false, false]);
+    }
+
+    #[test]
+    fn inodes_count_once_they_are_scarce() {
+        let with = |total, free| Space::new(1000, 900).with_inodes(total, free);
+        assert_eq!([with(0, 0), with(100, 50)], [Space::new(1000, 900); 2]);
+        assert!(with(100, 14).to_free(0) > 0 && with(100, 4).is_nearly_full(false));
+        assert_eq!(with(100, 4).to_string(), "4% of its inodes free");
     }
 
     #[test]

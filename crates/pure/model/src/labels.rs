@@ -505,7 +505,8 @@ pub const ALL: &[Label] = &[
         "skep.builder",
         Object::Node,
         "`true`, `false`",
-        "Trust in the node's [image names and build steps](../howto/images-without-a-registry.md)",
+        "The node [builds for stacks](../howto/small-servers.md#which-node-builds), and others trust its [image names and \
+         build steps](../howto/images-without-a-registry.md)",
     ),
     by_user(
         "skep.proxy",

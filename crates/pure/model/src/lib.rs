@@ -93,6 +93,7 @@ pub mod pod;
 pub mod pod_identity;
 pub mod pod_setup;
 pub mod pod_status;
+pub mod priority;
 pub mod proxy;
 pub mod proxy_protocol;
 

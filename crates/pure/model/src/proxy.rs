@@ -132,6 +132,9 @@ pub struct PoolMember {
     /// Set for a backend of a Kubernetes Service, where each can have another port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<MemberPort>,
+    /// See [`crate::assignment::EndpointRecord::release`].
+    #[serde(default)]
+    pub release: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

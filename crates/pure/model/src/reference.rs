@@ -6,6 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+/// The host in the names of a stack's images.
+pub const STACK_DOMAIN: &str = "skep.internal";
+
 /// A normalised reference: registry, repository, and a tag or digest or both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reference {

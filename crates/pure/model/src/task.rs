@@ -235,6 +235,9 @@ pub struct ContainerStatus {
 pub const NEEDS_LABEL: &str = "skep.needs";
 /// The same for a script that gets the container's command as its arguments. The engine takes the label off again.
 pub const START_SCRIPT_LABEL: &str = "skep.start-script";
+/// Time in which a task with the default grace period stops. One that needs longer is finishing a job, and neither a
+/// deploy nor a restart waits for it.
+pub const USUAL_STOP: Duration = Duration::from_secs(15);
 
 /// A task's address on one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

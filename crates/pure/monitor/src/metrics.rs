@@ -92,6 +92,13 @@ impl Metrics {
         self.nodes.get(node_id).into_iter().flat_map(|it| &it.usage).map(|(id, (_, rates))| (id, *rates))
     }
 
+    /// Returns the bytes of each measured node that are not in use.
+    pub fn free_memory(&self, view: &View) -> BTreeMap<NodeId, u64> {
+        let measured = view.nodes().filter_map(|node| Some((node, self.rates_of(&node.id, node.id.as_str())?.memory)));
+        let free = |total: i64, used: f64| total.unsigned_abs().saturating_sub(used as u64);
+        measured.map(|(node, used)| (node.id.clone(), free(node.description.memory_bytes, used))).collect()
+    }
+
     /// The rates of a node or of one of its tasks.
     pub(crate) fn rates_of(&self, node_id: &NodeId, id: &str) -> Option<Usage> {
         self.nodes.get(node_id)?.usage.get(id).map(|(_, rates)| *rates)

@@ -153,6 +153,7 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
         interval_seconds: source.spec.interval.as_secs(),
         author: source.spec.identity.name().to_owned(),
         commit: source.status.commit.clone(),
+        building: source.status.building.clone(),
         error: source.status.problem(),
     }
 }
@@ -185,6 +186,10 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         None => None,
     };
     let branch = git.filter(|git| !git.error.is_empty()).map(|git| health("behind", Tone::Warning, &git.error));
+    let build = git.filter(|git| !git.building.is_empty()).map(|git| {
+        let commit = skep_model::stack::git::short(&git.building);
+        health("building", Tone::Busy, format!("Commit {commit} is being built. A newer commit cancels that."))
+    });
     let worst = members.iter().max_by_key(|(service, row)| {
         let is_scheduled = view.is_scheduled(&service.spec);
         // A scheduled run is no change of the stack. Among good states, that of a service with tasks is the stack's.
@@ -198,5 +203,9 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
     };
     let of_services = of_stopped(view, members).filter(|_| of_services.tone <= Tone::Good).unwrap_or(of_services);
     // The last of equally bad states wins.
-    [Some(of_services), branch, last_deploy].into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default()
+    [Some(of_services), build, branch, last_deploy]
+        .into_iter()
+        .flatten()
+        .max_by_key(|state| state.tone)
+        .unwrap_or_default()
 }

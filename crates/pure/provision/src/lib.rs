@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod dead_node;
 pub mod host;
 pub mod json;
 pub mod network;

@@ -172,6 +172,26 @@ impl Firewall {
         }
     }
 
+    /// Returns a script that removes the rules of [`Self::opening`]. firewalld has no comments, so its rules are known by
+    /// their form. Ports 80 and 443 stay open there, because they may have been before.
+    pub fn closing(self) -> String {
+        let (first, last) = replication::PORTS.into_inner();
+        let numbers = Vec::from_iter(ports(DATA_PATH_PORT).iter().map(|port| port.parts().0.to_string())).join("|");
+        let script = match self {
+            Self::Ufw => {
+                r"ufw status numbered | sed -n 's/^\[ *\([0-9]*\)\].*# skep$/\1/p' | sort -rn | xargs -rn1 ufw --force delete"
+            }
+            Self::Firewalld => {
+                r#"firewall-cmd --permanent --list-rich-rules |
+                grep -E '^rule family="ipv4" source address="[0-9.]+" port port="(PORTLIST)" .* accept$' |
+                while read -r rule; do
+                    firewall-cmd --remove-rich-rule="$rule"; firewall-cmd --permanent --remove-rich-rule="$rule"
+                done"#
+            }
+        };
+        script.replace("PORTLIST", &format!("{numbers}|{first}-{last}"))
+    }
+
     /// Returns a script that opens `ports` to the peers, and perhaps the proxy's to everybody. It can be repeated.
     ///
     /// Peers with a private address also get the ports of replicated volumes, on which nothing listens until then.

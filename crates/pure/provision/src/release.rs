@@ -14,6 +14,9 @@ pub enum Format {
     Program,
 }
 
+/// The script that undoes [`Format::installing`].
+pub const UNINSTALL: &str = include_str!("uninstall.sh");
+
 const SYSTEMD_FILES: [(&str, &str); 3] = [
     ("system/skep.service", include_str!("../../../../packaging/systemd/skep.service")),
     ("system/skep.socket", include_str!("../../../../packaging/systemd/skep.socket")),

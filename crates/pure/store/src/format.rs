@@ -135,6 +135,8 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Extras.ApparmorProfile", Needs::of_all(Format::THIRD)),
         ("Extras.Builds", Needs::of_managers(Format::THIRD)),
         ("Extras.IsAttached", Needs::of_all(Format::THIRD)),
+        ("GitStatus.building", Needs::of_managers(Format::FOURTH)),
+        ("GitStatus.files", Needs::of_managers(Format::FOURTH)),
         ("HostRoute.hash_by", Needs::of_all(Format::THIRD)),
         ("HostRoute.priority", Needs::of_all(Format::THIRD)),
         ("HostRoute.tls_options", Needs::of_all(Format::THIRD)),

@@ -48,6 +48,8 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Sets the length. New bytes are zero.
     fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Takes the disk's blocks for the file up to this length, without changing the file. It does what the disk allows.
+    fn preallocate(&self, _len: u64) {}
     /// Makes everything written so far durable.
     fn sync(&self) -> io::Result<()>;
     /// Locks the file against all other handles, also those of this process, until it is closed. Returns false if
@@ -109,6 +111,12 @@ impl DiskFile for HostFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.set_len(len)
+    }
+
+    fn preallocate(&self, len: u64) {
+        if let Err(error) = rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len) {
+            tracing::debug!(%error, "cannot take room for the Raft log in advance");
+        }
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -109,6 +109,11 @@ async fn follow(starting: Starting<'_>, mut log: Option<BuildLog>) -> Result<Str
     id.ok_or_else(|| Failure::Final("the build ended without an image".to_owned()))
 }
 
+/// Records in the commit which of its files the build uses. A file that cannot be read fails the build later. Blocks.
+pub(crate) fn note_files(commit: &Commit, build: &Build) {
+    let _ = prepare(commit, build, &[], false);
+}
+
 /// Returns the request's parameters, and the folders of its archive. Blocks.
 fn prepare(
     commit: &Commit,

@@ -1,12 +1,14 @@
 //! The files of a fetched commit, read from git's objects. They appear below [`ROOT`] in a file system that has nothing
 //! else, so no path or link can lead to a file of the host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 use std::sync::Mutex;
 
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
+use skep_model::seed::Fingerprint;
+use skep_model::stack::git::CommitFiles;
 use skep_node::NodeError;
 use skep_os::locked;
 
@@ -19,7 +21,7 @@ const MAX_ENTRIES: usize = 200_000;
 const MAX_BYTES: u64 = 2 << 30;
 const MAX_LINK_BYTES: u64 = 4096;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObjectKind {
     File { is_executable: bool },
     Folder,
@@ -38,6 +40,10 @@ pub(crate) struct Commit {
     pub(crate) subject: String,
     /// By absolute path.
     objects: BTreeMap<String, Object>,
+    /// The hash of the listing of all objects.
+    all_files: Fingerprint,
+    /// A line for each file and each list of a folder that the stack depends on.
+    used: Mutex<BTreeSet<String>>,
     /// `git cat-file --batch`, which answers an object's id with its content.
     reader: Mutex<Child>,
     _remote: Remote,
@@ -57,7 +63,20 @@ impl Commit {
         let mut command = remote.command(&["cat-file", "--batch"]);
         let reader = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let reader = Mutex::new(reader.map_err(NodeError::file("run", "git"))?);
-        Ok(Self { hash, subject, objects, reader, _remote: remote })
+        let all_files = Fingerprint::of(b'f', &listing);
+        Ok(Self { hash, subject, objects, all_files, used: Mutex::default(), reader, _remote: remote })
+    }
+
+    /// Records that the stack depends on an object. A folder's id is left out, because it changes with any file below.
+    pub(crate) fn note_use(&self, path: &str, object: &Object) {
+        let id = if object.kind == ObjectKind::Folder { "" } else { &object.id };
+        locked(&self.used).insert(format!("{path}\0{:?} {id}\0", object.kind));
+    }
+
+    /// Returns the hashes of all files, and of those that have been used so far.
+    pub(crate) fn files(&self) -> CommitFiles {
+        let used = String::from_iter(locked(&self.used).iter().map(String::as_str));
+        CommitFiles { all: self.all_files, used: Fingerprint::of(b'f', used.as_bytes()) }
     }
 
     /// Returns the working directory and the `-f` arguments for a Compose file or its folder.
@@ -171,6 +190,7 @@ impl Files for Commit {
 
     fn entry(&self, path: &str) -> Result<Entry, FileError> {
         let object = self.object(path)?;
+        self.note_use(path, object);
         let (kind, mode) = match object.kind {
             ObjectKind::File { is_executable } => (Kind::File, if is_executable { 0o755 } else { 0o644 }),
             ObjectKind::Folder => (Kind::Folder, 0o755),
@@ -184,7 +204,10 @@ impl Files for Commit {
         let (folder, Entry { kind: Kind::Folder, .. }) = follow_links(self, path)? else {
             return Err(FileError::Other("not a directory".to_owned()));
         };
-        Ok(self.below(&folder).map(|(name, _)| name).filter(|name| !name.contains('/')).map(str::to_owned).collect())
+        let names = self.below(&folder).map(|(name, _)| name).filter(|name| !name.contains('/'));
+        let names = Vec::from_iter(names.map(str::to_owned));
+        locked(&self.used).insert(format!("{folder}\0{}\0", names.join("/")));
+        Ok(names)
     }
 
     fn tracking(&self, _: &str, _: &str) -> Option<Tracking> {

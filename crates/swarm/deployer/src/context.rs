@@ -59,6 +59,9 @@ impl Part {
         {
             return Err(format!("the context has {name}, unless .dockerignore names it; {LFS_POINTER}"));
         }
+        for (name, object) in commit.below(&path).filter(|(name, _)| !ignored.covers(name)) {
+            commit.note_use(&format!("{path}/{name}"), object);
+        }
         Ok(Self::Folder { path, ignored })
     }
 }

@@ -10,14 +10,14 @@ use skep_access::git::{check_wish, roles_of_commit};
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
 use skep_compose::{MemoryFiles, Problem, load_variables};
-use skep_model::Labels;
 use skep_model::images::BuildHost;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::stack::Origin;
-use skep_model::stack::git::{DeployOptions, GitWish};
+use skep_model::stack::git::{CommitFiles, DeployOptions, GitSource, GitWish};
 use skep_model::task::Placement;
 use skep_model::volume::{HostVolumes, Volume};
+use skep_model::{Labels, NodeId};
 use skep_node::{Node, NodeError, node_error};
 use skep_os::blocking;
 use skep_store::View;
@@ -45,6 +45,8 @@ pub trait Host: Send + Sync {
     ) -> BoxFuture<'a, Result<Messages, String>>;
     /// Returns the daemon's default options of overlay networks.
     fn network_options(&self) -> Labels;
+    /// Returns the free memory of the nodes that have been measured, in bytes.
+    fn free_memory(&self) -> BTreeMap<NodeId, u64>;
 }
 
 /// The caller for whom a deploy is made.
@@ -75,6 +77,21 @@ pub struct Ready {
     pub warnings: Vec<String>,
     /// Empty unless the files are from git.
     pub commit: String,
+    pub files: Option<CommitFiles>,
+}
+
+/// A commit whose Compose files have been read.
+pub(crate) struct Loaded {
+    commit: Arc<Commit>,
+    bundle: Bundle,
+    translation: Translation,
+    pub(crate) files: CommitFiles,
+}
+
+impl Loaded {
+    pub(crate) fn has_builds(&self) -> bool {
+        !self.translation.builds.is_empty()
+    }
 }
 
 pub struct Deployer {
@@ -88,7 +105,7 @@ pub struct Deployer {
 }
 
 /// A stack's turn with git. One at a time bounds the disk space that an operator can take.
-struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     busy: &'a watch::Sender<BTreeSet<String>>,
     stack: &'a str,
 }
@@ -122,13 +139,17 @@ impl Deployer {
     }
 
     /// Returns a node that builds for each architecture on which these services may run.
-    pub fn build_hosts(&self, placements: &BTreeMap<String, Placement>) -> Result<Vec<BuildHost>, NodeError> {
+    pub fn build_hosts(
+        &self,
+        host: &dyn Host,
+        placements: &BTreeMap<String, Placement>,
+    ) -> Result<Vec<BuildHost>, NodeError> {
         let view = self.node.view()?;
         Ok(self
             .node
             .info()
             .node_id
-            .map(|own| skep_control::architectures::build_hosts(&view, &own, placements))
+            .map(|own| skep_control::architectures::build_hosts(&view, &own, &host.free_memory(), placements))
             .unwrap_or_default())
     }
 
@@ -182,7 +203,7 @@ impl Deployer {
             ..Deployment::new(translation.wish, author.name())
         };
         let warnings = translation.warnings.iter().map(Problem::to_string).collect();
-        Ok(Ready { deployment, warnings, commit: String::new() })
+        Ok(Ready { deployment, warnings, commit: String::new(), files: None })
     }
 
     /// Makes the deploy of a branch's present commit.
@@ -198,7 +219,10 @@ impl Deployer {
         self.node.view()?;
         let remote = self.remote(author, stack, wish).await?;
         let head = remote.head().await?;
-        Ok(self.prepare_commit(host, author, stack, wish, (remote, &head), purpose).await?)
+        self.hurry_followed_build(stack).await;
+        let _turn = self.turn(stack).await;
+        let loaded = self.load_commit(stack, wish, remote, &head).await?;
+        self.prepare_commit(host, author, stack, wish, loaded, purpose).await
     }
 
     /// Returns those of these registries that the images or builds of a branch's present commit name.
@@ -213,6 +237,7 @@ impl Deployer {
         let view = self.node.view()?;
         let remote = self.remote(author, stack, wish).await?;
         let head = remote.head().await?;
+        self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
         let _permit = self.fetches.acquire().await;
         let (commit, stack, wish) = (Commit::fetch(remote, &head).await?, stack.to_owned(), wish.clone());
@@ -251,32 +276,56 @@ impl Deployer {
         Remote::open(&self.folder, &author.caller.role, wish).await
     }
 
-    /// Fetches a commit, loads its files, and builds its images.
+    /// Makes the leader look for a newer commit if it builds one, because that build has the stack's turn.
+    async fn hurry_followed_build(&self, stack: &str) {
+        let is_building = |view: View| view.get::<GitSource>(stack).is_some_and(|it| !it.status.building.is_empty());
+        if self.node.view().is_ok_and(is_building) {
+            // Without it, the leader looks after its interval.
+            let _ = crate::follow::ask_to_look(&self.node, stack).await;
+        }
+    }
+
+    /// Fetches a commit, and loads its files.
+    pub(crate) async fn load_commit(
+        &self,
+        stack: &str,
+        wish: &GitWish,
+        remote: Remote,
+        head: &Head,
+    ) -> Result<Loaded, GitError> {
+        let commit = {
+            let _permit = self.fetches.acquire().await;
+            Arc::new(Commit::fetch(remote, head).await?)
+        };
+        let (view, stack, wish) = (self.node.view()?, stack.to_owned(), wish.clone());
+        let loaded = blocking(move || {
+            let (bundle, translation) = collect(&view, &commit, stack, &wish)?;
+            translation.builds.iter().for_each(|build| builds::note_files(&commit, build));
+            Ok(Loaded { files: commit.files(), commit, bundle, translation })
+        });
+        Ok(loaded.await.map_err(refused)?)
+    }
+
+    /// Builds the images of a commit. The caller has the stack's turn.
     pub(crate) async fn prepare_commit(
         &self,
         host: &dyn Host,
         author: &Author,
         stack: &str,
         wish: &GitWish,
-        (remote, head): (Remote, &Head),
+        Loaded { commit, mut bundle, translation, files }: Loaded,
         purpose: Purpose,
-    ) -> Result<Ready, GitError> {
-        let _turn = self.turn(stack).await;
-        let commit = {
-            let _permit = self.fetches.acquire().await;
-            Arc::new(Commit::fetch(remote, head).await?)
-        };
-        let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
+    ) -> Result<Ready, NodeError> {
         let view = self.node.view()?;
         let stored = view.registry_logins(stack);
         let [role, _] = roles_of_commit(&view, stack, &author.caller.role);
         let builder = &Author { label: author.label.clone(), caller: Caller { role, ..author.caller.clone() } };
-        let collected = blocking(move || collect(&view, &files, name, &asked)).await;
-        let (mut bundle, translation) = collected.map_err(refused)?;
         let options = &self.without_expired_logins(&stored, wish.options.clone()).await;
         let mut warnings = Vec::new();
         if purpose == Purpose::Deploy {
-            for (place, builds) in translation.builds_by_host(self.build_hosts(&translation.placements_of_builds())?) {
+            for (place, builds) in
+                translation.builds_by_host(self.build_hosts(host, &translation.placements_of_builds())?)
+            {
                 let start = |request| host.build(builder, place.node.as_deref(), request);
                 for build in &builds {
                     let log = self.node.happenings().build_of(&build.image);
@@ -289,7 +338,7 @@ impl Deployer {
         let mut ready = self.prepare(host, author, bundle, None, options, purpose).await?;
         ready.deployment.origin = Origin::Git { commit: commit.hash.clone(), subject: commit.subject.clone() };
         ready.warnings.extend(warnings);
-        Ok(Ready { commit: commit.hash.clone(), ..ready })
+        Ok(Ready { commit: commit.hash.clone(), files: Some(files), ..ready })
     }
 
     /// A followed branch keeps the logins that were sent with its first deploy. One that the registry now refuses must
@@ -308,7 +357,7 @@ impl Deployer {
         options
     }
 
-    async fn turn<'a>(&'a self, stack: &'a str) -> Turn<'a> {
+    pub(crate) async fn turn<'a>(&'a self, stack: &'a str) -> Turn<'a> {
         let mut changes = self.busy.subscribe();
         while !self.busy.send_if_modified(|busy| busy.insert(stack.to_owned())) {
             // It cannot fail while `self` has the sender.

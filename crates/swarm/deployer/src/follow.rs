@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_access::git::{role_of, roles_of_commit};
-use skep_access::{Caller, Intent};
+use skep_access::{Caller, Deployment, Intent};
 use skep_control::following::{Backoff, Look, followed, schedule, settle, status_after};
 use skep_model::error::sentence;
 use skep_model::stack::Stack;
-use skep_model::stack::git::{GitIdentity, GitSource, GitStatus};
+use skep_model::stack::git::{CommitFiles, GitIdentity, GitSource, GitStatus};
 use skep_model::stack::previews::PreviewRules;
 use skep_model::{ErrorKind, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;
-use skep_store::{Refused, View};
+use skep_store::{Format, Refused, View};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::boxed;
@@ -23,6 +23,8 @@ use crate::git::GitError;
 
 /// A status is written again on a newer View if a webhook came in between, up to this many times.
 const MAX_ATTEMPTS: u32 = 3;
+/// Least time between two looks for a newer commit during a build, after a webhook has asked for one.
+const PAUSE_IN_BUILD: Duration = Duration::from_secs(5);
 
 const LOOP: LoopSpec = LoopSpec {
     name: "git",
@@ -144,7 +146,8 @@ async fn look_and_record(
         let result = audit::by(format!("git {}", source.identity.name()), attempt).await;
         let result = result.unwrap_or_else(|error| Look::Failed { reason: first_line(&error) });
         match &result {
-            Look::Accepted { commit } => tracing::info!(stack, commit, "took a commit of the followed branch"),
+            Look::Accepted { commit, .. } => tracing::info!(stack, commit, "took a commit of the followed branch"),
+            Look::Superseded => tracing::info!(stack, "cancelled a build, because the branch has a newer commit"),
             Look::Refused { commit, reason } => {
                 tracing::warn!(stack, commit, reason, "refused a commit of the followed branch")
             }
@@ -196,12 +199,29 @@ async fn look(
     if backoff.is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
         return Ok(Look::Waiting);
     }
-    let ready =
-        match deployer.prepare_commit(host, &before, stack, &source.wish, (remote, &head), Purpose::Deploy).await {
-            Ok(ready) => ready,
-            Err(GitError::Refused(error)) => return Ok(refusal(head.commit, &error)),
-            Err(unreadable) => return Err(unreadable.into()),
-        };
+    let _turn = deployer.turn(stack).await;
+    let loaded = match deployer.load_commit(stack, &source.wish, remote, &head).await {
+        Ok(loaded) => loaded,
+        Err(GitError::Refused(error)) => return Ok(refusal(head.commit, &error)),
+        Err(unreadable) => return Err(unreadable.into()),
+    };
+    let (view, used) = (node.view()?, loaded.files);
+    let files = (view.format() >= Format::FOURTH).then_some(used);
+    let deployed = view.get::<GitSource>(stack).and_then(|stored| stored.status.files);
+    if deployed.is_some_and(|deployed| used.changes_only_others(deployed)) {
+        return Ok(Look::Accepted { commit: head.commit, files });
+    }
+    if loaded.has_builds() && view.format() >= Format::FOURTH {
+        update(node, stack, source, &|old| GitStatus { building: head.commit.clone(), ..old.clone() }).await?;
+    }
+    let prepared = tokio::select! {
+        prepared = deployer.prepare_commit(host, &before, stack, &source.wish, loaded, Purpose::Deploy) => prepared,
+        () = Box::pin(newer_commit(deployer, stack, source, head.commit.clone(), used)) => return Ok(Look::Superseded),
+    };
+    let ready = match prepared {
+        Ok(ready) => ready,
+        Err(error) => return Ok(refusal(head.commit, &error)),
+    };
     // A build takes long, and the role or the stack may have changed meanwhile.
     let (view, after) = (node.view()?, author(node, source)?);
     if followed(&view, stack) != Some(source) || after.caller != before.caller {
@@ -211,9 +231,33 @@ async fn look(
         return Ok(known);
     }
     let [_, role] = roles_of_commit(&view, stack, &after.caller.role);
-    match node.stack_deploy(&Caller { role, session: None }, ready.deployment).await {
-        Ok(_) => Ok(Look::Accepted { commit: ready.commit }),
+    let deployment = Deployment { is_followed: true, ..ready.deployment };
+    match node.stack_deploy(&Caller { role, session: None }, deployment).await {
+        Ok(_) => Ok(Look::Accepted { commit: ready.commit, files }),
         Err(error) => Ok(refusal(ready.commit, &error)),
+    }
+}
+
+/// Returns when the branch has a commit after `seen` that changes the stack's files.
+async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut seen: String, files: CommitFiles) {
+    let node = &deployer.node;
+    let is_asked = || node.view().is_ok_and(|view| view.get::<GitSource>(stack).is_some_and(|it| it.status.is_asked));
+    let mut looked_at = tokio::time::Instant::now();
+    loop {
+        tokio::time::sleep(PAUSE_IN_BUILD.min(source.interval)).await;
+        if looked_at.elapsed() < source.interval && !is_asked() {
+            continue;
+        }
+        looked_at = tokio::time::Instant::now();
+        // A repository that cannot be read now cancels no build.
+        let Ok(author) = author(node, source) else { continue };
+        let Ok(remote) = deployer.remote(&author, stack, &source.wish).await else { continue };
+        let Some(head) = remote.head().await.ok().filter(|head| head.commit != seen) else { continue };
+        match deployer.load_commit(stack, &source.wish, remote, &head).await {
+            Ok(newer) if newer.files.changes_only_others(files) => seen = head.commit,
+            Ok(_) | Err(GitError::Refused(_)) => return,
+            Err(_) => {}
+        }
     }
 }
 

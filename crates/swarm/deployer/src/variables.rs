@@ -47,6 +47,6 @@ impl Deployer {
             default_network_options: host.network_options(),
             ..Deployment::new(new.wish, author.name())
         };
-        Ok(Some(Ready { deployment, warnings, commit: String::new() }))
+        Ok(Some(Ready { files: None, deployment, warnings, commit: String::new() }))
     }
 }

@@ -138,7 +138,7 @@ impl Executor for StandIn {
         let _ = events.send(TaskEvent::Exited(Exit { code: 1, cause: String::new() })).await;
     }
 
-    async fn stop(&self, container_id: &str, _drain: Duration, _grace: Duration) -> Result<(), String> {
+    async fn stop(&self, container_id: &str, _drain: skep_agent::drain::Drain, _grace: Duration) -> Result<(), String> {
         if let Some(container) = locked(&self.containers).get(container_id) {
             container.running.send_replace(Some(false));
         }
@@ -146,7 +146,7 @@ impl Executor for StandIn {
     }
 
     async fn kill(&self, container_id: &str) -> Result<(), String> {
-        self.stop(container_id, Duration::ZERO, Duration::ZERO).await
+        self.stop(container_id, Default::default(), Duration::ZERO).await
     }
 
     /// Kills the container when its lease ends, as the supervisor does, whether or not there is a daemon.

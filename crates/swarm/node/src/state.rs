@@ -14,6 +14,8 @@ use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::volume::Duty;
 
+use crate::disk::reserve::{Need, Reserve};
+
 /// `swarm/state.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedState {
@@ -134,11 +136,14 @@ impl StateFiles {
     /// Tests whether the disk accepts writes: more than consensus needs to restart, so that it does not fail again at
     /// once.
     pub(crate) fn try_disk(&self) -> Result<()> {
+        const BYTES: usize = 4 << 20;
+        let data_root = self.directory.parent().unwrap_or(&self.directory);
+        Reserve::of(data_root).release(Need::State(2 * BYTES as u64));
         let path = self.directory.join("room");
         let tried = fs::File::create(&path).and_then(|mut file| {
             // Unlinked first, so that nothing is left behind however this ends.
             fs::remove_file(&path)?;
-            file.write_all(&vec![0; 4 << 20])?;
+            file.write_all(&vec![0; BYTES])?;
             file.sync_all()
         });
         tried.map_err(NodeError::file("write", path))

@@ -10,7 +10,7 @@ use skep_provision::release::{self, Format};
 /// The file beside the program in which the install script notes its source.
 const NOTE: &str = "skep.downloads";
 
-pub(super) struct Downloads {
+pub(crate) struct Downloads {
     place: Option<String>,
     fetched: tempfile::TempDir,
 }
@@ -33,7 +33,7 @@ impl Package {
 }
 
 impl Downloads {
-    pub(super) fn new(given: Option<&str>) -> anyhow::Result<Self> {
+    pub(crate) fn new(given: Option<&str>) -> anyhow::Result<Self> {
         let noted = || {
             Some(std::fs::read_to_string(std::env::current_exe().ok()?.with_file_name(NOTE)).ok()?.trim().to_owned())
         };
@@ -54,13 +54,27 @@ impl Downloads {
         if Path::new(place).is_file() {
             return Package::read(place.as_ref());
         }
+        Package::read(&self.checked_file(place, host.format, &host.architecture)?)
+    }
+
+    /// Returns the file of an upgrade for hosts of this kind, with its signature beside it if the release has one.
+    pub(crate) fn upgrade_for(&self, format: Format, architecture: &str) -> anyhow::Result<PathBuf> {
+        let place =
+            self.place.as_ref().context("this client does not know where it came from: name a release's URL")?;
+        let file = self.checked_file(place, format, architecture)?;
+        // A swarm that demands the signature says so.
+        let _ = self.fetch(place, &format!("{}.minisig", file.file_name().unwrap_or_default().display()));
+        Ok(file)
+    }
+
+    fn checked_file(&self, place: &str, format: Format, architecture: &str) -> anyhow::Result<PathBuf> {
         let sums = std::fs::read_to_string(self.fetch(place, "SHA256SUMS")?)
             .with_context(|| format!("{place} has no release: cannot read SHA256SUMS"))?;
-        let (digest, name) = release::choose(&sums, host.format, &host.architecture)
-            .with_context(|| format!("{place} has no package for {}", host.architecture))?;
-        let package = Package::read(&self.fetch(place, name)?)?;
-        ensure!(package.digest == digest, "{name} in {place} is damaged: it does not match SHA256SUMS");
-        Ok(package)
+        let (digest, name) = release::choose(&sums, format, architecture)
+            .with_context(|| format!("{place} has no package for {architecture}"))?;
+        let file = self.fetch(place, name)?;
+        ensure!(Package::read(&file)?.digest == digest, "{name} in {place} is damaged: it does not match SHA256SUMS");
+        Ok(file)
     }
 
     /// Uses curl, which every system has, and which knows the user's proxy.

@@ -1,5 +1,6 @@
 //! `skep setup`: from hosts with only SSH to a swarm that this machine talks to.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -8,6 +9,8 @@ use clap::{Args, ValueHint};
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 use skep_model::doctor::Diagnosis;
+use skep_model::overview::VolumeRow;
+use skep_provision::dead_node;
 use skep_provision::host::Remarks;
 use skep_provision::json::text;
 use skep_provision::network::{self, DATA_PATH_PORT, Heard, Missed, Port};
@@ -32,6 +35,7 @@ use crate::output::{Line, to_stdout};
 #[command(after_help = "Examples:
   skep setup root@203.0.113.1 root@203.0.113.2 root@203.0.113.3
   skep setup a b c d                     adds d to the swarm of a, b and c
+  skep setup a b d --forget c            replaces the dead c with d
   skep setup a --domain swarm.example.com --account ada --backup s3:https://s3.example.com/backups")]
 pub struct Setup {
     /// USER@HOST, USER@HOST:PORT, or a name from ~/.ssh/config
@@ -50,6 +54,9 @@ pub struct Setup {
     /// Stop and disable dockerd, with its containers; its data stays on disk. `skep takeover` brings them along
     #[arg(long)]
     replace_docker: bool,
+    /// Undo the setup: stop all containers, and remove skep and its firewall rules; the data stays
+    #[arg(long, conflicts_with_all = ["managers", "subnet", "forget", "replace_docker"])]
+    uninstall: bool,
     #[command(flatten)]
     fleet: FleetFlags,
     #[command(flatten)]
@@ -68,6 +75,13 @@ fn is_manager(host: &Host) -> bool {
     host.facts.member.as_ref().is_some_and(|member| member.is_manager)
 }
 
+fn print_left_to_do(steps: &[String]) {
+    if !steps.is_empty() {
+        println!("\nLeft for you to do after the setup:");
+        to_stdout(&Vec::from_iter(steps.iter().map(|step| Line::text(&format!("  {step}")))));
+    }
+}
+
 impl Setup {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let mut extras = self.extras.read()?;
@@ -77,6 +91,10 @@ impl Setup {
             if host.get("/_ping").await.is_ok() {
                 host.facts.member = host.member().await?;
             }
+        }
+
+        if self.uninstall {
+            return Box::pin(super::uninstall::run(&self.fleet, &hosts, first_manager(&hosts))).await;
         }
 
         let data_path = match first_manager(&hosts) {
@@ -105,6 +123,7 @@ impl Setup {
             .zip(&addresses)
             .zip(&entries)
             .map(|((host, address), entry)| describe(&host.facts, *address, *entry));
+        let left_to_do = self.after_dead_nodes(first_manager(&hosts)).await?;
         println!("\nThe plan for the swarm {}:", self.fleet.name);
         to_stdout(&Vec::from_iter(
             self.forget
@@ -114,6 +133,7 @@ impl Setup {
                 .chain(extras.describe())
                 .map(|step| Line::text(&format!("  {step}"))),
         ));
+        print_left_to_do(&left_to_do);
         if self.fleet.dry_run {
             return Ok(());
         }
@@ -138,6 +158,7 @@ impl Setup {
         println!();
         to_stdout(&Vec::from_iter(readiness.conclusion(name).lines().map(Line::text)));
         println!("The docker CLI reaches it with `docker --context {name}`; its own context is unchanged.");
+        print_left_to_do(&left_to_do);
         Ok(())
     }
 
@@ -194,11 +215,27 @@ impl Setup {
         node["Status"]["State"] != "ready" && self.forget.iter().any(|name| is_named(node, name))
     }
 
+    /// Returns what the owner must do about the volumes and the addresses of the nodes that are forgotten.
+    async fn after_dead_nodes(&self, manager: Option<&Host>) -> anyhow::Result<Vec<String>> {
+        let Some(manager) = manager.filter(|_| !self.forget.is_empty()) else { return Ok(Vec::new()) };
+        let volumes: Vec<VolumeRow> = serde_json::from_value(manager.get("/skep/volumes").await?)?;
+        let sites: BTreeMap<String, Vec<String>> = serde_json::from_value(manager.get("/skep/sites").await?)?;
+        let mut steps = Vec::new();
+        for node in manager.list("/nodes").await?.iter().filter(|node| self.forgets(node)) {
+            let hostname = text(&node["Description"]["Hostname"]);
+            let of_volumes = dead_node::volume_steps(&volumes, text(&node["ID"]));
+            let of_node = of_volumes.into_iter().chain(dead_node::dns_step(sites.values().flatten(), hostname));
+            steps.extend(of_node.map(|step| format!("{hostname}: {step}")));
+        }
+        Ok(steps)
+    }
+
+    /// The plan has named their volumes. Those keep their records, so that no task starts empty.
     async fn forget_nodes(&self, manager: &Host) -> anyhow::Result<()> {
         for node in manager.list("/nodes").await?.iter().filter(|node| self.forgets(node)) {
             let path = format!("/nodes/{}", text(&node["ID"]));
             manager.update(&path, |spec| spec["Role"] = "worker".into()).await?;
-            let removal = Request::Call { method: "DELETE".into(), path, body: Value::Null };
+            let removal = Request::Call { method: "DELETE".into(), path: format!("{path}?force=1"), body: Value::Null };
             let removed = retry(Duration::from_secs(15), async || manager.tell(removal.clone()).await).await;
             removed.with_context(|| {
                 format!("`docker --context {} node rm {}` is refused", self.fleet.name, text(&node["ID"]))

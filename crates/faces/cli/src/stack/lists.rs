@@ -156,7 +156,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
                 "Name": format!("{}.{slot}", member.service.name),
                 "Service": member.short_name,
                 "Node": hostname(task),
-                "State": if is_lost(task) { "lost" } else { &task.status.state },
+                "State": if is_lost(task) { "lost" } else { super::members::shown_state(task) },
                 "DesiredState": task.desired_state,
                 "Since": time::age(&task.status.timestamp.0.to_string()).unwrap_or_default(),
                 "Image": image.split_once('@').map_or(short_digests(image), |(name, _digest)| name),

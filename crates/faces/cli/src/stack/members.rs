@@ -32,6 +32,15 @@ pub(super) fn has_ended(task: &Task) -> bool {
     ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"].contains(&&*task.status.state)
 }
 
+/// Whether the task was told to stop, and still runs.
+pub(super) fn is_finishing(task: &Task) -> bool {
+    task.status.state == "running" && matches!(&*task.desired_state, "shutdown" | "remove")
+}
+
+pub(super) fn shown_state(task: &Task) -> &str {
+    if is_finishing(task) { "finishing" } else { &task.status.state }
+}
+
 pub(super) fn container_path(task: &Task) -> Option<String> {
     container_of(task).map(|id| format!("/containers/{}", escaped(id)))
 }

@@ -48,8 +48,11 @@ pub(super) fn services(plans: &[ServicePlan]) -> Vec<Line> {
         lines.extend(plan.changes.iter().map(|change| Line::text(&format!("      {}", field(change)))));
         let remark = |tone, head: &str, text: &str| Line::new(tone, &format!("      {head}: "), text);
         let is_stuck = plan.starts.is_empty() && !plan.problems.is_empty();
-        let downtime =
-            if is_stuck { "no task runs while the problem below lasts" } else { "for a moment no task runs" };
+        let downtime = if is_stuck {
+            "no task runs while the problem below lasts"
+        } else {
+            "no task runs from the end of the old one until the new one is up"
+        };
         lines.extend(plan.has_downtime.then(|| remark(Tone::Warning, "downtime", downtime)));
         if !plan.overwritten.is_empty() {
             lines.push(remark(Tone::Warning, "overwrites edits", &plan.overwritten.join(", ")));
@@ -168,6 +171,7 @@ pub(crate) fn detail(detail: &StackDetail) -> Vec<Line> {
         let source = source.trim_end_matches('#');
         add(&mut lines, "follows", &format!("{source}, every {} s, as {}", git.interval_seconds, git.author));
         add(&mut lines, "commit", &git.commit);
+        add(&mut lines, "building", &git.building);
         add(&mut lines, "git error", &git.error);
     }
     for member in &detail.services {
@@ -229,7 +233,7 @@ Plan for revision 2 of shop:
   ~ update  shop_db   starts 2 tasks on node2; stops shop_db.1
       image: db:1 -> db:2@sha256:aaaaaaaaaaaa
       environment.TOKEN: changed
-      downtime: for a moment no task runs
+      downtime: no task runs from the end of the old one until the new one is up
   = keep    shop_web
 ";
         assert_eq!(joined(&lines, false), expected);

@@ -117,7 +117,13 @@ async fn announce(State(state): State<ServerState>, query: Params) -> Result<Sta
 async fn running(State(state): State<ServerState>) -> Result<Json<RunningProgram>> {
     let status = state.installer().status().await?;
     let started_at = state.about().started_at.to_string();
-    Ok(Json(RunningProgram { digest: status.digest, started_at, busy: status.is_busy, failure: status.failure }))
+    Ok(Json(RunningProgram {
+        digest: status.digest,
+        started_at,
+        package: status.package.to_owned(),
+        busy: status.is_busy,
+        failure: status.failure,
+    }))
 }
 
 async fn stage(State(state): State<ServerState>, query: Params, body: Body) -> Result<Json<StagedProgram>> {

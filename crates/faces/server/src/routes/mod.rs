@@ -14,6 +14,7 @@ pub(crate) mod build;
 pub(crate) mod connection;
 pub(crate) mod containers;
 pub(crate) mod contents;
+pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod exec;

@@ -250,6 +250,7 @@ impl Job {
 
     /// Runs the build, and returns an image for each platform.
     pub(crate) async fn build(self: &Arc<Self>, definition: &Definition) -> Result<Vec<Snapshot>> {
+        self.images().make_room(0).await;
         let plans = try_join_all(definition.options.iter().map(|options| self.plan(definition, options))).await?;
         let plans = self.plans.get_or_init(|| plans);
         for plan in plans.iter().take(1) {

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use skep_build::step::{Mount, MountKind, Permissions, Run, Secret};
 use skep_build::tree::{is_directory, resolve};
 use skep_engine::container::{MountRecord, StdStream, TaskFile};
-use skep_engine::{BuildStep, Workspace};
+use skep_engine::{BuildStep, StepEnd, Workspace};
 use skep_image::Lease;
 use skep_model::container::{DeviceRequest, StringOrList};
 use skep_model::disk::Mark;
+use skep_model::node::BUILDER_LABEL;
 use skep_model::secret::SecretBytes;
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +57,7 @@ impl Job {
         let mut setup = self.set_up(&run, inputs).await?;
         let (setup, root) =
             self.blocking(move |job| job.mount_root(&mut setup, below).map(|root| (setup, root))).await?;
-        let engine = self.host.engine.clone();
+        let (engine, has_own_limit) = (self.host.engine.clone(), setup.step.host_config.memory > 0);
         let task = task.clone();
         let cancel = CancellationToken::new();
         let _kills_when_dropped = cancel.clone().drop_guard();
@@ -70,8 +71,15 @@ impl Job {
         let command = run.command.join(" ");
         let failed = format!("process {command:?} did not complete successfully");
         match running.await.map_err(std::io::Error::other)? {
-            (root, Ok(0)) => self.blocking(move |job| Ok(job.images().adopt_layer(root.unmount())?)).await,
-            (_, Ok(code)) => {
+            // A script may ignore the end of a process, and its result would then stay in the cache.
+            (_, Ok(StepEnd { code, was_out_of_memory: true })) if !has_own_limit => Err(invalid(format!(
+                "{failed}: exit code: {code}: the host ran out of memory, and a build is killed before the services. \
+                 Run fewer jobs at once, add swap, or give a larger node the label {BUILDER_LABEL}=true"
+            ))),
+            (root, Ok(StepEnd { code: 0, .. })) => {
+                self.blocking(move |job| Ok(job.images().adopt_layer(root.unmount())?)).await
+            }
+            (_, Ok(StepEnd { code, .. })) => {
                 let error = invalid(format!("{failed}: exit code: {code}"));
                 // Not every program says why it failed, and its files are gone when the user looks at the disk.
                 let space = self.images().space();

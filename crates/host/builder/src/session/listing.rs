@@ -29,6 +29,8 @@ pub(crate) struct Listing {
     /// Digest of each file's content, by the file's inode number.
     pub(super) contents: HashMap<u64, String>,
     pub(super) store: PathBuf,
+    /// Name of the file in `store` by which the next transfer can tell that nothing has changed.
+    pub(super) record: Option<String>,
     text_bytes: usize,
     /// Keeps `store` from being removed.
     _owner: Box<dyn Send + Sync>,
@@ -37,7 +39,7 @@ pub(crate) struct Listing {
 impl Listing {
     pub(crate) fn new(store: PathBuf, owner: Box<dyn Send + Sync>) -> Self {
         let root = (PathBuf::new(), (Entry { mode: 0o755, ..Entry::default() }, BTreeSet::new()));
-        Self { entries: [root].into(), contents: HashMap::new(), store, text_bytes: 0, _owner: owner }
+        Self { entries: [root].into(), contents: HashMap::new(), store, record: None, text_bytes: 0, _owner: owner }
     }
 
     /// Adds the next entry of a transfer. Returns its position if it has content of its own.

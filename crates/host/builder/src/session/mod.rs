@@ -7,6 +7,7 @@ mod ssh;
 mod stat;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,5 @@
-//! Receives a client's directory. Every file is requested, and only new contents are stored.
-//!
-//! Skipping files by their path, size and time would be wrong. Directories with the same base name share a session key,
-//! and one `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size and time.
+//! Receives a client's directory. Every file is requested unless the whole directory is [unchanged](super::unchanged),
+//! and only new contents are stored.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -13,6 +11,7 @@ use sha2::{Digest, Sha256};
 use skep_image::SparseWriter;
 
 use super::listing::Listing;
+use super::unchanged::Fingerprint;
 use super::{LONG_QUEUE, SHORT_QUEUE, Session};
 use crate::error::{Result, invalid};
 use crate::progress::{Change, Task};
@@ -78,6 +77,8 @@ impl Session {
         metadata.extend(wanted.excludes.iter().map(|pattern| ("exclude-patterns", pattern.as_str())));
         let mut call = self.call("/moby.filesync.v1.FileSync/DiffCopy", &metadata, (LONG_QUEUE, SHORT_QUEUE));
         let mut arriving: HashMap<u32, Arriving> = HashMap::new();
+        let mut files = Vec::new();
+        let mut fingerprint = Fingerprint::default();
         let mut is_listed = false;
         let (mut bytes, mut buffered_bytes) = (0, 0);
         let mut reported = Instant::now();
@@ -92,12 +93,20 @@ impl Session {
                 report(bytes, false);
             }
             match (packet.kind(), &packet.stat, arriving.get_mut(&packet.id)) {
-                (Kind::Stat, None, _) => is_listed = true,
-                (Kind::Stat, Some(stat), _) => {
-                    if let Some(id) = listing.add(stat)? {
+                (Kind::Stat, None, _) if !is_listed => {
+                    is_listed = true;
+                    listing.record = std::mem::take(&mut fingerprint).record_name();
+                    if listing.recall(&files) {
+                        files.clear();
+                    }
+                    for &id in &files {
                         arriving.insert(id, Arriving::default());
                         call.send(Kind::Request, Packet { id, ..Packet::default() });
                     }
+                }
+                (Kind::Stat, Some(stat), _) if !is_listed => {
+                    files.extend(listing.add(stat)?);
+                    fingerprint.add(stat);
                 }
                 (Kind::Data, _, Some(file)) => {
                     buffered_bytes -= file.buffer.len();
@@ -118,14 +127,14 @@ impl Session {
         // The client confirms the end. Some only close the call.
         let _ = call.next_packet();
         report(bytes, true);
-        Ok(())
+        Ok(listing.remember(&files)?)
     }
 }
 
 impl Listing {
     /// Removes the contents of earlier transfers. No other build may be using the store.
     pub(crate) fn remove_other_contents(&self) -> io::Result<()> {
-        let needed: HashSet<&str> = self.contents.values().map(String::as_str).collect();
+        let needed: HashSet<&str> = self.contents.values().chain(&self.record).map(String::as_str).collect();
         let mut others =
             fs::read_dir(&self.store)?.flatten().filter(|file| !needed.contains(&*file.file_name().to_string_lossy()));
         others.try_for_each(|file| fs::remove_file(file.path()))

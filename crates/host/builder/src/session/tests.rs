@@ -43,7 +43,14 @@ fn packet(kind: Kind, packet: Packet) -> Result<Bytes, Status> {
 
 /// Offers files, each with its path and content, as buildx does.
 fn offer(files: &'static [(&str, &str)], requests: Streaming<Bytes>) -> Replies {
-    let stats = files.iter().map(|(path, _)| Some(Stat { path: (*path).into(), mode: 0o644, ..Stat::default() }));
+    offer_with_times(files, [0; 4], requests)
+}
+
+/// The times are in nanoseconds.
+fn offer_with_times(files: &'static [(&str, &str)], times: [i64; 4], requests: Streaming<Bytes>) -> Replies {
+    let stat =
+        |path: &'static str, modified| Stat { path: path.into(), mode: 0o644, size: 3, modified, ..Stat::default() };
+    let stats = files.iter().zip(times).map(|((path, _), modified)| Some(stat(path, modified)));
     let listing: Vec<_> =
         stats.chain([None]).map(|stat| packet(Kind::Stat, Packet { stat, ..Packet::default() })).collect();
     let contents = requests.flat_map(|request| {
@@ -82,6 +89,29 @@ async fn a_context_arrives_whole_and_equal_contents_are_stored_once() {
     listing.remove_other_contents().unwrap();
     assert_eq!(listing.read("c").unwrap().unwrap(), b"new");
     assert_eq!(stored(), 1);
+}
+
+#[tokio::test]
+async fn files_are_not_sent_again_if_a_listing_with_telling_times_is_the_same() {
+    const SECOND: i64 = 1_000_000_000;
+    const OLD: &[(&str, &str)] = &[("a", "old"), ("b", "two"), ("c", "six"), ("d", "ten")];
+    const NEW: &[(&str, &str)] = &[("a", "new"), ("b", "two"), ("c", "six"), ("d", "ten")];
+    for (first, second, expected) in [
+        ([1, 2, 3, 4], [1, 2, 3, 4], b"old"),
+        ([1, 2, 3, 4], [1, 2, 3, 5], b"new"),
+        ([1, 1, 2, 2], [1, 1, 2, 2], b"new"),
+        ([SECOND, 2, 3, 4], [SECOND, 2, 3, 4], b"new"),
+    ] {
+        let store = tempfile::tempdir().unwrap();
+        let mut content = None;
+        for (files, times) in [(OLD, first), (NEW, second)] {
+            let session = connect(move |_, requests| offer_with_times(files, times, requests)).await;
+            let listing = receive(session, store.path(), &[], &[]).await.unwrap();
+            listing.remove_other_contents().unwrap();
+            content = listing.read("a").unwrap();
+        }
+        assert_eq!(content.unwrap(), expected, "{first:?}, then {second:?}");
+    }
 }
 
 #[tokio::test]

@@ -10,8 +10,10 @@ use skep_model::container::LogConfig;
 /// Options that rotate a log file.
 pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
 /// The same as the defaults of the driver `local`.
-const MAX_SIZE: &str = "20m";
+const MAX_MEGABYTES: u64 = 20;
 const MAX_FILE: &str = "5";
+/// On a small disk, a file has this share of it, so that all five have a hundredth.
+const DISK_SHARE: u64 = 500;
 /// Value of `max-size` for a single file without a limit.
 const UNLIMITED: &str = "unlimited";
 
@@ -28,9 +30,11 @@ pub(crate) fn choose_default_limit(log: &mut LogConfig) -> bool {
     false
 }
 
-pub(super) fn with_default_limit(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+/// `disk_bytes` is 0 if the size of the disk is not known.
+pub(super) fn with_default_limit(options: &BTreeMap<String, String>, disk_bytes: u64) -> BTreeMap<String, String> {
     let mut options = options.clone();
-    options.insert("max-size".to_owned(), MAX_SIZE.to_owned());
+    let of_disk = (disk_bytes / DISK_SHARE / 1_000_000).clamp(1, MAX_MEGABYTES);
+    options.insert("max-size".to_owned(), format!("{}m", if disk_bytes == 0 { MAX_MEGABYTES } else { of_disk }));
     options.entry("max-file".to_owned()).or_insert_with(|| MAX_FILE.to_owned());
     options
 }
@@ -43,7 +47,7 @@ mod tests {
         let config = options.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let mut log = LogConfig { driver: driver.to_owned(), config };
         if choose_default_limit(&mut log) {
-            log.config = with_default_limit(&log.config);
+            log.config = with_default_limit(&log.config, 0);
         }
         log.config.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
@@ -52,6 +56,12 @@ mod tests {
     fn a_log_without_a_size_gets_five_files_of_20_megabytes() {
         assert_eq!(completed("json-file", &[]), "max-file=5 max-size=20m");
         assert_eq!(completed("json-file", &[("max-file", "2")]), "max-file=2 max-size=20m");
+    }
+
+    #[test]
+    fn a_log_takes_a_hundredth_of_a_small_disk() {
+        let size = |gigabytes: u64| with_default_limit(&BTreeMap::new(), gigabytes * 1_000_000_000)["max-size"].clone();
+        assert_eq!([4, 10, 1000].map(size), ["8m", "20m", "20m"]);
     }
 
     #[test]

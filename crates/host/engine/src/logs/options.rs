@@ -160,7 +160,11 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
         let driver = Driver::named(&config.driver).map_err(|e| e.to_string())?;
         let rotation = match driver {
             Driver::None => return Ok(None),
-            Driver::JsonFile if record.has_default_log_limit => Some(json_file(&with_default_limit(options))?),
+            Driver::JsonFile if record.has_default_log_limit => {
+                let disk = std::path::Path::new(&record.log_path).parent().and_then(|it| rustix::fs::statvfs(it).ok());
+                let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+                Some(json_file(&with_default_limit(options, disk_bytes))?)
+            }
             Driver::JsonFile => Some(json_file(options)?),
             Driver::Local => Some(local(options, "")?),
             _ if !keeps(config) => None,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use skep_os::file::text_or_empty;
 
 /// Name of the group, below the parent of the containers' groups.
-const NAME: &str = "supervisor";
+pub(crate) const NAME: &str = "supervisor";
 
 /// Cgroup of a process in a hierarchy that service managers use.
 #[derive(Debug, PartialEq, Eq)]

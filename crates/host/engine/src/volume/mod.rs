@@ -33,6 +33,7 @@ pub use open_files::{OpenFile, open_file};
 pub use put_back::put_back;
 pub use store::{
     DeviceOffer, HostFolder, MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files, is_device_folder,
+    name_of_set_aside,
 };
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 

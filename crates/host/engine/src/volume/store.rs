@@ -32,6 +32,7 @@ use skep_os::file::{Durability, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
+pub use self::copies::name_of_set_aside;
 pub use self::devices::{DeviceOffer, is_device_folder};
 pub use self::disks::{MissingDisk, has_files};
 pub use self::host_folder::HostFolder;

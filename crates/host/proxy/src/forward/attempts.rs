@@ -15,6 +15,7 @@ use skep_routes::settings::Side;
 use tokio::time::{sleep, timeout};
 
 use super::metered::Metered;
+use super::other_release;
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::Exchange;
 use crate::pod_calls;
@@ -26,6 +27,9 @@ use crate::upstream::pool::Wanted;
 const DELIVERIES: u32 = 3;
 /// Pause between attempts while no backend takes connections.
 const PAUSE: Duration = Duration::from_millis(25);
+/// A server may close an idle connection just when a request sets out, and some do so after one second. So a request
+/// that cannot be repeated takes no connection that has been idle for longer than this.
+const SAFE_IDLE_TIME: Duration = Duration::from_millis(500);
 
 pub(super) fn no_server() -> Response {
     body::error(StatusCode::SERVICE_UNAVAILABLE, "no available server\n")
@@ -111,7 +115,11 @@ pub(super) async fn send(
         };
         let wanted = Wanted { is_http2: speaks_http2(backend.server.scheme, request, version, client.side), ..origin };
         let has_started = backend.watch_start();
-        let mut connection = backend.pool.take(wanted).filter(|_| failed.is_none());
+        let can_repeat = deliveries > 1 && request.method().is_idempotent() && request.body().is_whole();
+        // Another proxy of the swarm keeps its connections for longer than this one.
+        let is_to_proxy = backend.server.scheme == Scheme::ToPeer || backend.gate.is_some();
+        let longest_idle = (!can_repeat && !is_to_proxy).then_some(SAFE_IDLE_TIME);
+        let mut connection = backend.pool.take(wanted, longest_idle).filter(|_| failed.is_none());
         if connection.is_none() {
             // The caller's certificate may have arrived while the request waited.
             let tls = client.live.load().tls.clone();
@@ -133,10 +141,10 @@ pub(super) async fn send(
             backend.mark_down();
             exchange.failures += 1;
 
+            // Another thread may have reached the task just now, so `has_started` is asked again.
             if (!is_chosen && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
-                // Another thread may have reached the task just now.
-|| has_started()
-|| Box::pin(back_off(exchange)).await
+                || has_started()
+                || Box::pin(back_off(exchange)).await
             {
                 continue;
             }
@@ -146,10 +154,9 @@ pub(super) async fn send(
         if replaces_host || (version == Version::HTTP_10 && !request.headers().contains_key(HOST)) {
             header::set(request.headers_mut(), HOST, backend.host_header());
         }
-        let spare = if deliveries > 1 && request.method().is_idempotent() { copy(request) } else { None };
+        let spare = if can_repeat { copy(request) } else { None };
         crate::head::convert(request, wanted.is_http2, backend.server.scheme);
         crate::expect::prepare(request, exchange.interim.as_ref(), wanted.is_http2);
-        let can_repeat = spare.is_some();
         let sent = pin!(connection.send(std::mem::take(request)));
         let pending = pin!(backend.while_alive(sent, || can_repeat && balancer.has_backend_up()));
         let outcome = match backend.server.transport.response_timeout {
@@ -160,6 +167,14 @@ pub(super) async fn send(
             Ok(Some(Ok(response))) => {
                 backend.pool.put_back(connection);
                 exchange.is_unanswered = false;
+                if let Some(again) = spare.filter(|again| other_release::is_missing(again, &response))
+                    && let Some(other) = balancer.of_other_release(backend)
+                    && let Some(found) =
+                        Box::pin(other_release::ask(exchange.table, client, &other, again, version, replaces_host))
+                            .await
+                {
+                    return found;
+                }
                 return response.map(Body::Incoming);
             }
             // The client's body was broken or too slow.
@@ -192,7 +207,7 @@ async fn back_off(exchange: &Exchange<'_>) -> bool {
     true
 }
 
-fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version, side: Side) -> bool {
+pub(super) fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version, side: Side) -> bool {
     let is_grpc = || header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc");
     match scheme {
         Scheme::Http => false,

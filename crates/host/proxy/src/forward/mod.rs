@@ -2,6 +2,7 @@
 
 mod attempts;
 mod metered;
+mod other_release;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -139,3 +139,43 @@ async fn a_request_that_a_starting_task_refused_is_repeated_after_another_has_re
     let (first, ()) = tokio::join!(host.get("app"), overtake);
     assert_eq!(first.status, 200);
 }
+
+#[tokio::test]
+async fn a_missing_file_is_asked_of_the_other_release_until_that_has_stopped() {
+    let [mut old, mut new, mut unproven] = ["old", "new", "unproven"].map(Server::start);
+    (new.release, unproven.release, unproven.is_serving) = (1, 2, false);
+    let host = Host::serving(APP, &[&old, &new, &unproven]);
+    for folder in ["assets", "application"] {
+        assert_eq!(host.answers(&format!("app/{folder}/old.js"), 2).await, "oldold");
+        assert_eq!(host.answers(&format!("app/{folder}/new.js"), 2).await, "newnew");
+    }
+    old.is_serving = false;
+    host.deploy(&[(APP, &[&old, &new, &unproven])]);
+    assert_eq!(host.get("app/assets/old.js").await.text(), "old");
+    assert_eq!(host.send("DELETE", "app/assets/old.js", &[], "").await.status, 404);
+    assert_eq!(host.get("app/assets/unproven.js").await.status, 404);
+
+    host.deploy(&[(APP, &[&new, &unproven])]);
+    assert_eq!(host.get("app/assets/old.js").await.status, 404);
+    assert_eq!(unproven.request_count(), 0);
+}
+
+#[tokio::test]
+async fn a_missing_file_is_asked_for_once_while_one_release_serves() {
+    let [a, b] = ["a", "b"].map(Server::start);
+    assert_eq!(Host::serving(APP, &[&a, &b]).get("app/assets/none.js").await.status, 404);
+    assert_eq!(a.request_count() + b.request_count(), 1);
+}
+
+#[tokio::test]
+async fn only_a_request_that_can_be_repeated_takes_a_connection_that_has_been_idle() {
+    let task = Server::start("a");
+    let host = Host::serving(APP, &[&task]);
+    let mut client = Client::over(host.connect().await).await;
+    for (method, connections) in [("GET", 1), ("GET", 1), ("POST", 2)] {
+        assert_eq!(client.send(method, "app", &[], "").await.unwrap().status, 200);
+        assert_eq!(task.state.connections.load(Relaxed), connections, "{method}");
+        // The idle time is what is tested.
+        tokio::time::sleep(Duration::from_millis(600)).await;
+    }
+}

@@ -103,6 +103,30 @@ async fn a_slow_task_a_stalled_body_and_an_idle_client_each_meet_their_time_limi
 }
 
 #[tokio::test]
+async fn a_quiet_clients_stream_stays_open_while_the_task_sends() {
+    const READ_TIMEOUT: Duration = Duration::from_secs(1);
+    let task = Server::silent("a");
+    let listener = task.listen();
+    let host = Host::new("entrypoints.web.transport.respondingtimeouts.readtimeout=1s");
+    host.deploy(&[(APP, &[&task])]);
+    let send = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_exact(&mut [0]).await.unwrap();
+        stream.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await.unwrap();
+        for _ in 0..50 {
+            stream.write_all(b"4\r\ntick\r\n").await.unwrap();
+            tokio::time::sleep(READ_TIMEOUT / 20).await;
+        }
+        stream.write_all(b"4\r\nlast\r\n").await.unwrap();
+        stream
+    };
+    // It ends when the task has gone quiet, too.
+    let stalled = host.exchange("POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 9\r\n\r\nhalf");
+    let (_stream, response) = tokio::join!(send, stalled);
+    assert!(response.contains("last"), "{response}");
+}
+
+#[tokio::test]
 async fn closing_the_proxy_lets_a_current_request_finish() {
     let task = Server::start("a");
     let host = Host::serving(APP, &[&task]);

@@ -13,6 +13,7 @@ pub(super) struct Server {
     pub(super) address: SocketAddrV4,
     /// False for a task that is starting or stopping.
     pub(super) is_serving: bool,
+    pub(super) release: u64,
     pub(super) state: Arc<State>,
     socket: OwnedFd,
     overlay_address: Ipv4Addr,
@@ -51,7 +52,14 @@ impl Server {
         static NUMBER: AtomicU32 = AtomicU32::new(1);
         let overlay_address = Ipv4Addr::from_bits(10 << 24 | NUMBER.fetch_add(1, Relaxed));
         let (socket, address) = bound_socket();
-        Self { address, is_serving: true, state: Arc::new(State { name, ..State::default() }), socket, overlay_address }
+        Self {
+            address,
+            is_serving: true,
+            release: 0,
+            state: Arc::new(State { name, ..State::default() }),
+            socket,
+            overlay_address,
+        }
     }
 
     pub(super) fn start(name: &'static str) -> Self {
@@ -80,7 +88,14 @@ impl Server {
     }
 
     pub(super) fn member(&self) -> PoolMember {
-        PoolMember { address: self.overlay_address, serving: self.is_serving, is_local: true, proxy: None, port: None }
+        PoolMember {
+            address: self.overlay_address,
+            serving: self.is_serving,
+            is_local: true,
+            proxy: None,
+            port: None,
+            release: self.release,
+        }
     }
 
     pub(super) fn request_count(&self) -> usize {
@@ -108,6 +123,8 @@ async fn answer(state: Arc<State>, mut request: http::Request<Incoming>) -> io::
             response.header("x-user", "ann").header("x-note", "1")
         }
         ["sign-in"] => response.status(302).header("location", "/form"),
+        ["assets", file] if !file.starts_with(state.name) => response.status(404),
+        ["application", file] if !file.starts_with(state.name) => response.header("content-type", "text/html"),
         ["large"] => {
             text = text.repeat(10_000);
             response

@@ -21,6 +21,8 @@ pub(crate) const HOLD: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(crate) struct Balancer {
     backends: ArcSwap<Vec<Arc<Backend>>>,
+    /// Backends whose tasks get no new visitors, and still run.
+    leaving: Mutex<Vec<Arc<Backend>>>,
     turn: AtomicU64,
     gap: Mutex<Gap>,
     /// Present if the service's requests are counted.
@@ -52,6 +54,11 @@ pub(crate) fn weighted<T>(turn: u64, items: impl Iterator<Item = (T, u32)> + Clo
         }
     }
     None
+}
+
+fn is_leaving(backend: &Backend, endpoints: &Endpoints) -> bool {
+    let (Location::Pool(pool), Some(task)) = (&backend.server.location, backend.task) else { return false };
+    endpoints.pools.get(pool).is_some_and(|members| members.contains(&PoolMember { serving: false, ..task }))
 }
 
 impl Balancer {
@@ -97,9 +104,12 @@ impl Balancer {
         let last_left_at = if old.is_empty() { gap.since } else { Some(Instant::now()) };
         let is_maintenance = new.is_empty() && (is_stopped || gap.is_maintenance);
         *gap = Gap { since: last_left_at.filter(|_| new.is_empty()), has_tasks, is_maintenance };
+        let mut leaving = locked(&self.leaving);
         for gone in old.iter().filter(|backend| !new.iter().any(|kept| Arc::ptr_eq(backend, kept))) {
             gone.pool.close();
+            leaving.push(gone.clone());
         }
+        leaving.retain(|backend| is_leaving(backend, endpoints));
         if !old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr)) {
             self.backends.store(Arc::new(new));
         }
@@ -142,6 +152,17 @@ impl Balancer {
         let backends = self.backends.load();
         let up = backends.iter().filter(|backend| backend.is_up() && is_wanted(backend));
         weighted(self.next_turn(), up.map(|backend| (backend, backend.server.weight))).cloned()
+    }
+
+    /// Chooses a task of the same service with another release. It may be one that is about to stop.
+    pub(crate) fn of_other_release(&self, backend: &Backend) -> Option<Arc<Backend>> {
+        let release = backend.task?.release;
+        let is_other = |other: &Backend| {
+            other.server.location == backend.server.location && other.task.is_some_and(|task| task.release != release)
+        };
+        // This takes no turn, which would make the requests after a missing file skip a backend.
+        let serving = self.find(|other| other.is_up() && is_other(other));
+        serving.or_else(|| locked(&self.leaving).iter().rfind(|other| other.is_up() && is_other(other)).cloned())
     }
 
     /// Whether the service has no task, and a request would start one.

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
@@ -42,6 +43,8 @@ pub(crate) struct Connection {
     source: Option<Ipv4Addr>,
     /// True if no request has used the connection since the last sweep.
     is_idle: bool,
+    /// The beginning of its last response. The server counts its idle time from a later moment.
+    answered_at: Instant,
 }
 
 impl Connection {
@@ -63,7 +66,13 @@ impl Connection {
             tokio::spawn(driver.with_upgrades());
             Sender::Http1(sender)
         };
-        Ok(Self { sender, caller: wanted.caller.to_owned(), source: wanted.source, is_idle: false })
+        Ok(Self {
+            sender,
+            caller: wanted.caller.to_owned(),
+            source: wanted.source,
+            is_idle: false,
+            answered_at: Instant::now(),
+        })
     }
 
     /// Sends a request. If it fails before any of it was sent, the error gives the request back for another attempt.
@@ -85,6 +94,7 @@ impl Connection {
             caller: self.caller.clone(),
             source: self.source,
             is_idle: false,
+            answered_at: self.answered_at,
         })
     }
 }
@@ -102,7 +112,9 @@ impl Pool {
     }
 
     /// Takes the most recently used connection that fits, so that the surplus from a burst stays idle and gets closed.
-    pub(crate) fn take(&self, wanted: Wanted<'_>) -> Option<Connection> {
+    /// An HTTP/1 connection that has been idle for longer than `longest_idle` is closed instead. In HTTP/2 a server
+    /// says which requests it has not seen.
+    pub(crate) fn take(&self, wanted: Wanted<'_>, longest_idle: Option<Duration>) -> Option<Connection> {
         let mut open = locked(&self.by_thread[workers::CURRENT.get()]);
         for position in (0..open.len()).rev() {
             let connection = &mut open[position];
@@ -114,7 +126,8 @@ impl Pool {
                 open.remove(position);
             } else if fits && connection.caller == wanted.caller && connection.source == wanted.source {
                 connection.is_idle = false;
-                return connection.share().or_else(|| Some(open.remove(position)));
+                let is_recent = |it: &Connection| longest_idle.is_none_or(|limit| it.answered_at.elapsed() < limit);
+                return connection.share().or_else(|| Some(open.remove(position)).filter(is_recent));
             }
         }
         None
@@ -126,8 +139,9 @@ impl Pool {
     }
 
     /// Takes back an HTTP/1 connection. It is given out again when its response has ended.
-    pub(crate) fn put_back(&self, connection: Connection) {
+    pub(crate) fn put_back(&self, mut connection: Connection) {
         if matches!(connection.sender, Sender::Http1(_)) {
+            connection.answered_at = Instant::now();
             self.add(connection);
         }
     }

@@ -6,8 +6,8 @@ use skep_model::Timestamp;
 use skep_model::access::{Account, Role, Token};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::stack::Stack;
-use skep_model::stack::git::{GitIdentity, GitSource, GitStatus, GitWish, INTERVALS, Transport};
-use skep_store::{Change, LookupError, View};
+use skep_model::stack::git::{CommitFiles, GitIdentity, GitSource, GitStatus, GitWish, INTERVALS, Transport};
+use skep_store::{Change, Format, LookupError, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -84,7 +84,13 @@ pub fn may_connect(role: &Role, address: IpAddr) -> bool {
 }
 
 /// `commit` has just been deployed.
-pub(crate) fn follow(request: &Request<'_>, stack: &str, source: &GitSource, commit: &str) -> Result<Admitted> {
+pub(crate) fn follow(
+    request: &Request<'_>,
+    stack: &str,
+    source: &GitSource,
+    commit: &str,
+    files: Option<CommitFiles>,
+) -> Result<Admitted> {
     let view = request.view;
     check_wish(&request.caller.role, stack, &source.wish)?;
     check_interval(source.interval)?;
@@ -96,7 +102,8 @@ pub(crate) fn follow(request: &Request<'_>, stack: &str, source: &GitSource, com
     if view.get::<Stack>(stack).is_none_or(|stored| stored.spec.is_removed) {
         return Err(LookupError::NotFound { kind: "stack", reference: stack.to_owned() }.into());
     }
-    let status = GitStatus { commit: commit.to_owned(), ..GitStatus::default() };
+    let files = files.filter(|_| view.format() >= Format::FOURTH);
+    let status = GitStatus { commit: commit.to_owned(), files, ..GitStatus::default() };
     let owner = Owner::Resource(ResourceKey::of::<Stack>(stack));
     let resource = Resource::with_status(stack, source.clone(), status).owned_by(Some(owner));
     Ok(request.admit_as("stack.follow", stack, vec![view.put(resource)]))

@@ -69,6 +69,7 @@ fn set() -> AssignmentSet {
         let record = EndpointRecord {
             is_becoming_healthy: false,
             is_abandoned: false,
+            release: 0,
             hostname: String::new(),
             service_id: service.parse().unwrap(),
             node_id: node.parse().unwrap(),
@@ -320,6 +321,7 @@ fn change(set: &mut AssignmentSet, mut number: u64) {
             let record = EndpointRecord {
                 is_becoming_healthy: false,
                 is_abandoned: false,
+                release: 0,
                 service_id,
                 node_id,
                 address,

@@ -9,6 +9,7 @@ use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task};
 
 use super::member::{LOST, Member, Step, policy_in_place};
 use super::{Action, Order, Outcome, PodEvent, PodFacts, Process};
+use crate::drain::Drain;
 use crate::observation::{Exit, RETRY_DELAY, ports_awaited};
 
 /// Position of the main container.
@@ -32,7 +33,7 @@ struct Ending {
     /// The task's result. If the pod is stopped on request, it is that of the main container.
     exit: Option<Exit>,
     /// Time for open connections, which only the first containers to stop get.
-    drain: Duration,
+    drain: Drain,
     kills: bool,
     /// The end of the grace period, if all containers share one.
     deadline: Option<Timestamp>,
@@ -120,7 +121,7 @@ impl PodMachine {
         self.awaits_reopening = !facts.is_open && facts.can_reopen && self.restarts();
         if !facts.is_open && !self.awaits_reopening {
             let lost = Exit { code: LOST, cause: String::new() };
-            self.end(Some(self.verdict().unwrap_or(lost)), Duration::ZERO);
+            self.end(Some(self.verdict().unwrap_or(lost)), Drain::default());
         }
     }
 
@@ -160,17 +161,17 @@ impl PodMachine {
         self.shared_grace = Some(grace);
     }
 
-    pub(crate) fn stop(&mut self, drain: Duration) {
+    pub(crate) fn stop(&mut self, drain: Drain) {
         self.end(None, drain);
     }
 
     /// Kills all containers at once, and not in order.
     pub(crate) fn kill(&mut self) {
-        self.end(None, Duration::ZERO).kills = true;
+        self.end(None, Drain::default()).kills = true;
         self.members.iter_mut().for_each(|member| member.run.has_ordered_kill = false);
     }
 
-    fn end(&mut self, exit: Option<Exit>, drain: Duration) -> &mut Ending {
+    fn end(&mut self, exit: Option<Exit>, drain: Drain) -> &mut Ending {
         self.ending.get_or_insert(Ending { exit, drain, kills: false, deadline: None, closing: Progress::NotOrdered })
     }
 
@@ -198,7 +199,7 @@ impl PodMachine {
             return Vec::new();
         }
         if let Some(exit) = self.verdict() {
-            self.end(Some(exit), Duration::ZERO);
+            self.end(Some(exit), Drain::default());
         }
         self.shorten_grace(now);
         let retries = self.retry_at.take_if(|at| *at <= now).is_some();
@@ -242,7 +243,7 @@ impl PodMachine {
             Some(_) if is_needed => return Vec::new(),
             Some(ending) => Action::Stop { drain: ending.drain, grace: member.grace },
             None if member.run.fault.is_some() => {
-                Action::Stop { drain: Duration::ZERO, grace: member.grace_after_fault() }
+                Action::Stop { drain: Drain::default(), grace: member.grace_after_fault() }
             }
             None => return member.next_checks(),
         };
@@ -256,7 +257,7 @@ impl PodMachine {
         let (progress, action) = match &mut self.ending {
             Some(ending) if is_idle => (&mut ending.closing, Action::Close),
             Some(ending) => {
-                ending.drain = if orders.is_empty() { ending.drain } else { Duration::ZERO };
+                ending.drain = if orders.is_empty() { ending.drain } else { Drain::default() };
                 return None;
             }
             None if self.awaits_ports && are_servers_ready => (&mut self.listening, Action::AwaitPorts),

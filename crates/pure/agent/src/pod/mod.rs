@@ -103,7 +103,7 @@ pub enum Action {
     AwaitPorts,
     /// As [`crate::task::Effect::Stop`]. Its `pre_stop` hooks run within `grace`.
     Stop {
-        drain: Duration,
+        drain: crate::drain::Drain,
         grace: Duration,
     },
     Kill,

@@ -13,7 +13,7 @@ use skep_model::task_end::LOST_WITH_HOST;
 use skep_model::task_error::{DEADLINE_EXCEEDED, UNHEALTHY};
 
 use super::{
-    ContainerFacts, DRAIN, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
+    ContainerFacts, Drain, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
     TaskEvent, earlier,
 };
 use crate::pod::PodMachine;
@@ -56,6 +56,7 @@ pub struct TaskMachine {
     served: bool,
     /// No host sends it new connections any more.
     left: bool,
+    drain: Drain,
     container_id: String,
     /// It is being stopped because it became unhealthy.
     unhealthy: bool,
@@ -80,6 +81,7 @@ impl TaskMachine {
             withdrawn: false,
             served: false,
             left: false,
+            drain: Drain::SHORT,
             container_id: String::new(),
             unhealthy: false,
             eviction: None,
@@ -91,6 +93,10 @@ impl TaskMachine {
     /// The task, with the status that was last reported.
     pub fn task(&self) -> &Task {
         &self.task
+    }
+
+    pub(crate) fn set_drain(&mut self, drain: Drain) {
+        self.drain = drain;
     }
 
     pub fn has_left(&self) -> bool {
@@ -322,11 +328,11 @@ impl TaskMachine {
     fn stop(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         let grace = self.eviction.map_or_else(|| self.task.stop_grace_period(), |eviction| eviction.grace);
         let is_orderly = !self.withdrawn && !self.unhealthy && !self.is_evicted();
-        let drain = if self.has_served() && is_orderly { DRAIN } else { Duration::ZERO };
+        let drain = if self.has_served() && is_orderly { self.drain } else { Drain::default() };
         // The engine rounds the grace period up to whole seconds, which an eviction has no time for.
         let margin = if self.is_evicted() { Duration::ZERO } else { KILL_MARGIN };
         self.phase = Phase::Stopping;
-        self.wake_at = Some(now.plus(drain).plus(grace).plus(margin));
+        self.wake_at = Some(now.plus(drain.limit).plus(grace).plus(margin));
         match &mut self.pod {
             Some(pod) => pod.stop(drain),
             None => out.push(Effect::Stop { drain, grace }),

@@ -21,6 +21,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::task::{Task, TaskStatus};
 
+use crate::drain::Drain;
 pub use machine::TaskMachine;
 use skep_model::check::FailedCheck;
 
@@ -80,9 +81,9 @@ pub enum Effect {
     /// Watch a container that was found running. Results: `Exited` and `HealthChanged` when they happen, or at once if
     /// they already have.
     Wait,
-    /// Let open connections end, for no longer than `drain`. Then send the stop signal, and SIGKILL after the grace
+    /// Let open requests end, as `drain` says. Then send the stop signal, and SIGKILL after the grace
     /// period. Result: `Exited`.
-    Stop { drain: Duration, grace: Duration },
+    Stop { drain: Drain, grace: Duration },
     /// SIGKILL.
     Kill,
     /// Remove the container with everything that belongs to it, whether it runs or not. A missing container is no
@@ -102,9 +103,6 @@ pub enum Effect {
 /// Time limit for all hosts to confirm that they send the task no new connections. Within this time a silent host is
 /// declared down, even if the leader changes meanwhile, and is no longer waited for.
 pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time that open connections have to end before the stop signal, because not every program finishes them on that
-/// signal. Idle connections that are kept open do not end; the program must handle those itself.
-pub(crate) const DRAIN: Duration = Duration::from_secs(1);
 /// Without a health check, a task that publishes ports counts as running when it listens on one of them, or after this
 /// time. Earlier connections would be refused.
 pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);

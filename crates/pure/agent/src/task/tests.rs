@@ -33,8 +33,8 @@ fn words(effects: &[Effect]) -> String {
         Effect::Create => "create".into(),
         Effect::Start => "start".into(),
         Effect::Wait => "wait".into(),
-        Effect::Stop { drain, grace } if drain.is_zero() => format!("stop({})", grace.as_secs()),
-        Effect::Stop { drain, grace } => format!("drain({}) stop({})", drain.as_secs(), grace.as_secs()),
+        Effect::Stop { drain, grace } if drain.limit.is_zero() => format!("stop({})", grace.as_secs()),
+        Effect::Stop { drain, grace } => format!("drain({}) stop({})", drain.limit.as_secs(), grace.as_secs()),
         Effect::Kill => "kill".into(),
         Effect::Remove => "remove".into(),
         Effect::RemoveStray => "remove stray".into(),
@@ -281,7 +281,7 @@ fn a_task_stops_once_no_host_sends_it_connections() {
     stage.running();
     let shutdown = stage.desire(TaskState::Shutdown);
     stage.check(shutdown, "").check(TaskEvent::Left, "drain(1) stop(10)");
-    assert_eq!(stage.machine.wake_at(), Some(NOW.plus(DRAIN + DEFAULT_STOP_GRACE_PERIOD + KILL_MARGIN)));
+    assert_eq!(stage.machine.wake_at(), Some(NOW.plus(Drain::SHORT.limit + DEFAULT_STOP_GRACE_PERIOD + KILL_MARGIN)));
     stage.check(TaskEvent::Left, "").check(exited(143), "shutdown:shutdown");
 }
 

@@ -149,6 +149,7 @@ fn endpoint(view: &View, task: &Task, network: &NetworkId) -> Option<EndpointRec
         aliases: given.or_else(asked).cloned().unwrap_or_default(),
         serving: is_serving(view, task),
         is_becoming_healthy: task.is_becoming_healthy() && !view.is_down(&node_id),
+        release: task.spec_version,
         is_abandoned: !task.is_wanted() && view.is_lost(task),
         node_id,
     })

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use skep_model::priority::{LOW_CPU_SHARES, PREVIEW_OOM_SCORE};
 use skep_model::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task};
 use skep_store::View;
 
@@ -23,6 +24,12 @@ pub(super) fn complete(view: &View, task: &Arc<Task>) -> Arc<Task> {
         let container = &mut Arc::make_mut(&mut Arc::make_mut(&mut completed).spec).container;
         container.labels.extend(needs.into_iter().chain(script));
         host_name.into_iter().for_each(|name| container.hostname.clone_from(name));
+    }
+    if view.service(&task.service_id).is_some_and(|service| view.preview_with(&service.spec).is_some()) {
+        for (_, container) in Arc::make_mut(&mut Arc::make_mut(&mut completed).spec).containers_mut() {
+            container.oom_score_adj = container.oom_score_adj.max(PREVIEW_OOM_SCORE);
+            container.extras.iter_mut().for_each(|extras| extras.cpu_shares = LOW_CPU_SHARES);
+        }
     }
     completed
 }

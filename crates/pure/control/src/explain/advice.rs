@@ -77,6 +77,11 @@ impl ServiceContext<'_> {
                 "Its memory is limited to {}. Raise that with `docker service update --limit-memory SIZE {name}`.",
                 format_bytes(bytes.unsigned_abs())
             ),
+            None if self.view.preview_with(&self.service.spec).is_some() => {
+                "Its host ran out of memory, and previews are killed before production. Remove another preview, or add \
+                 memory."
+                    .to_owned()
+            }
             None => format!(
                 "Its host ran out of memory. Reserve what it needs with `docker service update --reserve-memory SIZE \
                  {name}`."

@@ -18,7 +18,7 @@ use crate::fit::{Check, Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
 pub(super) const FREE_SPACE: &str =
-    "Free some space on that host (`docker system df` there shows what takes it), or enlarge its disk.";
+    "Free some space on that host (`skep node df NODE` shows what can go), or enlarge its disk.";
 
 const ADVICE_FOR_PODS: [(Refusal, &str); 6] = [
     (Refusal::NodeAffinity, "Compare its nodeName, nodeSelector and affinity with `kubectl get nodes --show-labels`."),

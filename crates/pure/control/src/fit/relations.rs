@@ -9,7 +9,7 @@ use skep_model::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
 use skep_model::{STACK_LABEL, ServiceId};
-use skep_store::View;
+use skep_store::{Format, View};
 
 /// It has only the services that have a rule or are named in one.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ pub(crate) struct Relation {
     pub(crate) service: ServiceId,
     pub(crate) rules: PlacementRules,
     never_evicts: bool,
+    /// Its replicas all run on one host, so one moves to another although no label asks for that.
+    pub(crate) is_on_one_host: bool,
     /// Services that must have a task on the node. `None` stands for one that does not exist.
     pub(crate) with: BTreeSet<Option<ServiceId>>,
     /// Services that have this one in their `with`.
@@ -52,6 +54,17 @@ pub(super) fn priority_class(view: &View, name: &str) -> Option<PriorityClass> {
         Some((_, value)) => Some(PriorityClass { value, ..PriorityClass::default() }),
         None => view.get::<PriorityClass>(name).map(|stored| *stored.spec),
     }
+}
+
+/// Whether a service of `skep deploy` has several replicas without data, and one host's failure would end them all.
+fn is_on_one_host(view: &View, service: &Service) -> bool {
+    let is_of_compose = service.spec.task.container.extras.as_ref().is_some_and(|extras| extras.resolves_own_names);
+    if !is_of_compose || view.nodes().nth(1).is_none() || view.format() < Format::FOURTH {
+        return false;
+    }
+    let mut nodes = view.tasks_of_service(&service.id).filter(|task| task.is_live()).map(|task| task.node_id.as_ref());
+    let Some((first @ Some(_), second)) = nodes.next().zip(nodes.next()) else { return false };
+    first == second && nodes.all(|node| node == first) && skep_model::overlap::hindrance(&service.spec).is_none()
 }
 
 impl Relations {
@@ -88,6 +101,9 @@ impl Relations {
                 relation.rules.priority = class.value;
                 relation.never_evicts = class.never_evicts;
             }
+            if is_on_one_host(view, service) {
+                all.edit(&service.id).is_on_one_host = true;
+            }
         }
         all
     }
@@ -99,6 +115,7 @@ impl Relations {
                 service: id.clone(),
                 rules: PlacementRules::default(),
                 never_evicts: false,
+                is_on_one_host: false,
                 with,
                 followers,
                 apart,

@@ -18,8 +18,9 @@ use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
 const OLD_TASK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest grace period that fits into [`OLD_TASK_TIMEOUT`], beside the time to leave the balancers and to be killed.
-const COVERED_GRACE: Duration = Duration::from_secs(40);
+/// Longest grace period that fits into [`OLD_TASK_TIMEOUT`], beside the time to leave the balancers, to end open
+/// requests and to be killed.
+const COVERED_GRACE: Duration = Duration::from_secs(10);
 
 /// Time by which a long grace period extends the wait for the task's end.
 pub(super) fn extra_grace(task: &Task) -> Duration {

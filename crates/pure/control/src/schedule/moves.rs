@@ -29,6 +29,8 @@ use crate::volumes::has_home_on_its_node;
 const MAX_MOVES: usize = 4;
 /// Time for which a move waits for room that was free when it began.
 const ROOM_AWAITED: Duration = Duration::from_secs(10);
+/// Time for which a node must have been ready before it gets one of the replicas that all run on another.
+const USUAL_READINESS: Duration = Duration::from_secs(20);
 
 pub(crate) fn move_tasks(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
@@ -170,7 +172,7 @@ fn choose(plan: &mut Plan, nodes: &NodeLoads, service: &Service) -> Option<Choic
     if let Some((task, from)) = tasks.iter().find(|(task, _)| has_affinity && relation.is_broken_by(&view, task)) {
         return Some(choice(task, *from, *targets.first()?, "its node breaks skep.place.with or skep.place.apart"));
     }
-    let readiness: Duration = relation.rules.rebalance?;
+    let readiness: Duration = relation.rules.rebalance.or(relation.is_on_one_host.then_some(USUAL_READINESS))?;
     let leaves_followers = |from: usize| {
         placement.own[from] == 1 && nodes.loads()[from].tenants.iter().any(|id| relation.followers.contains(id))
     };

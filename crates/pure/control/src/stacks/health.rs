@@ -11,7 +11,7 @@ use skep_model::node::{Node, NodeState};
 use skep_model::pod_status::Failures;
 use skep_model::service::{FailureAction, Mode, Service, UpdateState};
 use skep_model::stack::{Condition, Failure, Gate, Revision};
-use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
+use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState, USUAL_STOP};
 use skep_model::time::in_words;
 use skep_model::verdict::ProofState;
 use skep_store::{SlotKey, View};
@@ -28,8 +28,6 @@ use crate::volumes::excused_until;
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
 /// answers, and count on being restarted.
 const ATTEMPTS_WITHOUT_RISK: usize = 3;
-/// Time after its grace period for which a deploy waits for a replaced task to end.
-const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit of a task's error in a failure's reason, in characters.
 const QUOTED_ERROR: usize = 500;
 
@@ -65,6 +63,12 @@ pub(super) struct Watch {
 /// Whether every task of the service has its present spec, and runs or has ended as it should.
 pub fn is_healthy(view: &View, service: &Service) -> bool {
     Health::of(view, service).meets(Condition::Healthy)
+}
+
+/// Returns the tasks that were told to stop, and still run.
+pub fn stopping_tasks<'a>(view: &'a View, service: &Service) -> impl Iterator<Item = &'a Arc<Task>> {
+    let replaced = view.tasks_of_service(&service.id).filter(|task| !task.is_wanted() && task.node_id.is_some());
+    replaced.filter(|task| !task.status.state.is_terminal() && !view.is_lost(task))
 }
 
 /// Returns the tasks of the present spec by slot.
@@ -143,14 +147,11 @@ impl Health {
         }
     }
 
-    /// Whether all tasks are healthy, this leader has seen them last the monitor period, and the old ones have ended.
+    /// Whether all tasks are healthy, this leader has seen them last the monitor period, and the old ones have ended
+    /// or are finishing a long job.
     pub(super) fn has_lasted(&self, plan: &mut Plan, service: &Service) -> bool {
         let monitored_until = plan.at_the_latest(self.all_run_since).plus(monitor(&service.spec));
-        let view = plan.view();
-        let replaced = view.tasks_of_service(&service.id).filter(|task| !task.is_wanted() && task.node_id.is_some());
-        let stopping = replaced.filter(|task| !task.status.state.is_terminal() && !view.is_lost(task));
-        let given_up_at =
-            stopping.map(|task| task.meta.updated_at.plus(task.stop_grace_period()).plus(KILL_TIMEOUT)).max();
+        let given_up_at = stopping_tasks(plan.view(), service).map(|task| task.meta.updated_at.plus(USUAL_STOP)).max();
         let awaited = monitored_until.max(given_up_at.unwrap_or(Timestamp::ZERO));
         self.meets(Condition::Healthy) && !self.has_silent_node && plan.has_come(awaited)
     }

@@ -73,6 +73,9 @@ pub struct GitRow {
     pub author: String,
     /// The last commit that was tried.
     pub commit: String,
+    /// The commit whose images are being built; else empty.
+    #[serde(default)]
+    pub building: String,
     /// A sentence if the repository cannot be read or the last commit was refused; else empty.
     pub error: String,
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Timestamp;
 use crate::error::{Invalid, invalid};
 use crate::secret::SecretBytes;
+use crate::seed::Fingerprint;
 
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 pub const INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
@@ -89,6 +90,27 @@ pub struct GitStatus {
     pub error: String,
     /// A webhook or a user has asked the leader to look now.
     pub is_asked: bool,
+    /// The commit whose images are being built; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub building: String,
+    /// The files of `commit`, if it was accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<CommitFiles>,
+}
+
+/// Hashes of a commit's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitFiles {
+    pub all: Fingerprint,
+    /// Those that the stack uses: its Compose files, its mounted files, and the contexts of its builds.
+    pub used: Fingerprint,
+}
+
+impl CommitFiles {
+    /// Whether only other files have changed. An empty commit does not count: people push one to deploy again.
+    pub fn changes_only_others(self, earlier: Self) -> bool {
+        self.used == earlier.used && self.all != earlier.all
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

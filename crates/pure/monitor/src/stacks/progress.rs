@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_control::census::{Census, Gap, is_rolled_back_job};
-use skep_control::stacks::{ServiceProgress, Step, is_healthy};
+use skep_control::stacks::{ServiceProgress, Step, is_healthy, stopping_tasks};
 use skep_model::automation::canary::Canary;
 use skep_model::backup::ReleaseBackup;
 use skep_model::explain::{Finding, Topic};
@@ -85,6 +85,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             let (is_down, mut notes) = unserved(view, name);
             notes.extend(crate::volumes::unready_copies(view, name, now));
             notes.extend(hidden_files(view, kept.spec));
+            notes.extend(view.services_of(name).filter_map(|service| finishing(view, service)));
             if is_down {
                 state = health(
                     "down",
@@ -156,6 +157,9 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         }
         Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
         Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
+        Step::Starting if let Some(old) = live.and_then(|live| awaited_old_task(view, live, now)) => {
+            ("starting", Tone::Busy, old)
+        }
         Step::Starting if age >= STUCK_START && live.is_none_or(|live| !has_known_fault(view, live)) => {
             let advice = live.map(|live| deadline_advice(stack, live)).unwrap_or_default();
             ("starting", Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
@@ -174,6 +178,20 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         wanted: service.wanted,
         detail,
     }
+}
+
+/// Describes an old task that has not ended yet.
+fn finishing(view: &View, service: &Service) -> Option<String> {
+    let task = stopping_tasks(view, service).next()?;
+    let (name, grace) = (view.task_name(task), in_words(task.stop_grace_period()));
+    Some(format!("The old task {name} is finishing its work. It is killed {grace} after its stop signal."))
+}
+
+/// Says so if a new task cannot start before an old one has ended, and that takes long.
+fn awaited_old_task(view: &View, service: &Service, now: Timestamp) -> Option<String> {
+    let old = stopping_tasks(view, service).find(|task| now.since(task.meta.updated_at) >= SLOW_START)?;
+    view.tasks_of_service(&service.id).find(|task| task.is_live() && task.replaces.as_ref() == Some(&old.id))?;
+    Some(format!("{} Its successor must wait for that.", finishing(view, service)?))
 }
 
 /// Describes a canary that serves. It has no counts, because a client without a terminal prints each new text.

@@ -19,6 +19,8 @@ const SKIPPABLE: &[&str] = &[
     "EndpointRecord.is_becoming_healthy",
     // An older host keeps its connections to the tasks of a dead one.
     "EndpointRecord.is_abandoned",
+    // The proxy of an older host asks no other release for a missing file.
+    "EndpointRecord.release",
     // An older host starts and stops its tasks without these precautions.
     "AssignmentKeys.guards",
     "AssignmentKeys.start_first",

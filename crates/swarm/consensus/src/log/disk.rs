@@ -33,6 +33,9 @@ const IDENTITY: &str = "identity";
 const FORMAT: u32 = 1;
 /// Small, because the log is read only after a restart and for late followers. redb's default is up to 1 GiB.
 const PAGE_CACHE_BYTES: usize = 2 * 1024 * 1024;
+/// The file holds this much of the disk beyond its end. So on a full disk the manager can still take the commands that
+/// make room.
+const SPARE_BYTES: u64 = 4 * 1024 * 1024;
 /// Time to wait for the lock: a predecessor in this process may still be closing the file.
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
@@ -278,6 +281,7 @@ impl Disk {
 }
 
 fn open_database(path: &Path, file: Box<dyn DiskFile>) -> Result<Database, Error> {
+    file.preallocate(file.len().unwrap_or(0) + SPARE_BYTES);
     // redb's own checks may panic on a torn file; that counts as damage.
     let opened = catch_unwind(AssertUnwindSafe(|| {
         Database::builder().set_cache_size(PAGE_CACHE_BYTES).create_with_backend(Backend(file))
@@ -309,7 +313,9 @@ impl StorageBackend for Backend {
     }
 
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        self.0.set_len(len)
+        self.0.set_len(len)?;
+        self.0.preallocate(len + SPARE_BYTES);
+        Ok(())
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {

@@ -47,6 +47,7 @@ use super::pods::{self, Pods};
 use super::records::{self, exit_of, facts_of, health_of};
 use super::{plan_journal, shipped, task_logs};
 use crate::config::NodeConfig;
+use crate::disk::reserve::{Need, Reserve};
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
 use crate::proxy::{HostProxy, containers};
@@ -223,6 +224,7 @@ impl EngineExecutor {
         plan: ContainerPlan,
         pod: Option<PodPlace>,
     ) -> Result<ContainerId, String> {
+        Reserve::of(&self.engine.config().data_root).release(Need::Task);
         self.check_volumes(&plan.host_config.mounts)?;
         // Otherwise the engine would fail only when it starts the container.
         for endpoint in &plan.endpoints {
@@ -501,11 +503,11 @@ impl Executor for EngineExecutor {
         let _ = events.send(TaskEvent::Exited(exit)).await;
     }
 
-    async fn stop(&self, container_id: &str, drain: Duration, grace: Duration) -> Result<(), String> {
-        if !drain.is_zero()
+    async fn stop(&self, container_id: &str, drain: skep_agent::drain::Drain, grace: Duration) -> Result<(), String> {
+        if !drain.limit.is_zero()
             && let Ok(record) = self.engine.inspect(container_id)
         {
-            super::sockets::quiet(record.state.pid, drain).await;
+            super::open_requests::await_end(record.state.pid, drain, self.proxy.clone()).await;
         }
         let timeout_secs = i64::try_from(grace.as_secs_f64().ceil() as u64).ok();
         match self.engine.stop(container_id, StopOptions { timeout_secs, signal: None }).await {

@@ -104,8 +104,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn listening(&self, container_id: &str, ports: &[u16], at_most: Duration);
     /// Sends `HealthChanged` for each change and finally `Exited`, also if the container ended before the call.
     async fn watch(&self, container_id: &str, events: mpsc::Sender<TaskEvent>);
-    /// Gives open connections up to `drain` to end before it sends the stop signal.
-    async fn stop(&self, container_id: &str, drain: Duration, grace: Duration) -> Result<(), String>;
+    /// Lets open requests end before it sends the stop signal.
+    async fn stop(&self, container_id: &str, drain: skep_agent::drain::Drain, grace: Duration) -> Result<(), String>;
     async fn kill(&self, container_id: &str) -> Result<(), String>;
     /// Sets the time since boot at which the container is killed, even without a daemon, unless a later lease extends
     /// it.

@@ -13,6 +13,7 @@ mod executor;
 mod inventory;
 mod load;
 mod log_feed;
+mod open_requests;
 mod peers;
 pub(crate) mod plan_journal;
 mod plane;

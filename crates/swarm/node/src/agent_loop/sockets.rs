@@ -14,8 +14,8 @@ const QUIET: Duration = Duration::from_millis(100);
 /// Interval for reading all sockets of a namespace, for which the kernel walks a table of the whole host.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns when the container has no open connections, at the latest after `at_most`. `pid` is any of its processes.
-pub(super) async fn quiet(pid: i32, at_most: Duration) {
+/// Returns true when the container has no open connections, or false after `at_most`. `pid` is any of its processes.
+pub(super) async fn quiet(pid: i32, at_most: Duration) -> bool {
     let begun = Instant::now();
     let mut last_client = begun;
     while begun.elapsed() < at_most && last_client.elapsed() < QUIET {
@@ -27,6 +27,7 @@ pub(super) async fn quiet(pid: i32, at_most: Duration) {
             last_client = Instant::now();
         }
     }
+    last_client.elapsed() >= QUIET
 }
 
 /// Returns when the container listens on one of the ports or has ended, at the latest after `at_most`.

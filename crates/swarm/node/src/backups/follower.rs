@@ -149,7 +149,7 @@ impl Follower {
         let (cues, cue_receiver) = mpsc::unbounded_channel();
         let work = Work {
             processes: Processes {
-                program: self.engine.config().supervisor_exe.clone(),
+                engine: self.engine.clone(),
                 target: order.target.clone(),
                 volume: volume.clone(),
                 turns: self.turns.clone(),

@@ -3,7 +3,6 @@
 //! A paused backup gives its turn up while it waits for the run's moment, and captures without one. So no job of a run
 //! waits for a turn that another holds at the barrier, and no task stays frozen for the sake of a queue.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,7 +76,7 @@ enum Failure {
 }
 
 pub(super) struct Processes {
-    pub(super) program: PathBuf,
+    pub(super) engine: Engine,
     pub(super) target: Target,
     pub(super) volume: String,
     pub(super) turns: Arc<Semaphore>,
@@ -109,7 +108,15 @@ impl Processes {
     async fn attempt(&self, job: &Job, input: &mut Input<'_>) -> Result<Outcome, Failure> {
         let cancelled = || Failure::Final(CANCELLED.to_owned());
         let turn = self.cancel.run_until_cancelled(self.turns.acquire()).await.ok_or_else(cancelled)?;
-        let mut child = Child::spawn(&self.program, job);
+        // Somebody waits for a restore.
+        let is_urgent = matches!(job.action, Action::Restore { .. } | Action::Extract { .. });
+        let engine = self.engine.clone();
+        let on_start = move |pid| {
+            if !is_urgent {
+                engine.give_low_priority(pid);
+            }
+        };
+        let mut child = Child::spawn_with(&self.engine.config().supervisor_exe, job, Box::new(on_start));
         let talk = async {
             match input {
                 Input::Nothing => self.outcome(&mut child).await,

@@ -1,5 +1,7 @@
 //! One clean-up: removes the build cache and then images, until the disk has enough room. Logs each removal.
 
+use std::collections::BTreeSet;
+
 use skep_engine::EngineError;
 use skep_engine::container::{ListOptions, RemoveOptions};
 use skep_image::{Demand, ImageId};
@@ -39,6 +41,26 @@ impl DiskKeeper {
                 Ok(true) => tracing::info!(image.id = %id, names, "removed an unused image to free disk space"),
                 Ok(false) => {}
                 Err(error) => tracing::warn!(image.id = %id, names, %error, "could not remove an unused image"),
+            }
+            // The cache has the layers of a build, too.
+            self.remove_build_cache(missing_bytes()).await;
+        }
+    }
+
+    /// Removes those of a stack's past builds that no kept revision and no container has, also on a disk with room.
+    pub(super) async fn remove_forgotten(&self, builds: &BTreeSet<ImageId>) {
+        let _alone = self.cleaning.lock().await;
+        let mut replaceable = self.engine.images().replaceable();
+        replaceable.retain(|id, _| builds.contains(id) && !self.keeps_images);
+        if replaceable.is_empty() {
+            return;
+        }
+        let demands = self.demands(&replaceable).await.unwrap_or_default();
+        for (id, _) in demands.iter().filter(|(_, demand)| **demand == Demand::Unused) {
+            match self.remove_image(id).await {
+                Ok(true) => tracing::info!(image.id = %id, "removed the build of a forgotten revision"),
+                Ok(false) => {}
+                Err(error) => tracing::warn!(image.id = %id, %error, "could not remove an unused image"),
             }
         }
     }

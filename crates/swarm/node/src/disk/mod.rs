@@ -6,6 +6,7 @@
 mod clean;
 mod demand;
 mod pace;
+pub(crate) mod reserve;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -16,8 +17,12 @@ use skep_image::Cleaner;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use self::reserve::{Need, Reserve};
 use crate::disk_report::DiskReport;
 use crate::sandboxes::CurrentMember;
+
+/// Room that a daemon needs to start, with its Raft log.
+const START_BYTES: u64 = 4 << 20;
 
 pub(crate) struct DiskKeeper {
     engine: Engine,
@@ -32,6 +37,7 @@ pub(crate) struct DiskKeeper {
 
 impl DiskKeeper {
     pub(crate) fn new(engine: Engine, builder: Builder, keeps_images: bool) -> Arc<Self> {
+        Reserve::of(&engine.config().data_root).release(Need::State(START_BYTES));
         let keeper = Self {
             engine,
             builder,
@@ -55,14 +61,23 @@ impl DiskKeeper {
         let images = self.engine.images();
         let mut rests_until = Instant::now();
         let mut trims_logs_at = Instant::now();
+        let mut known_builds = std::collections::BTreeSet::new();
         loop {
             let space = images.space();
+            Reserve::of(&self.engine.config().data_root).fill(space);
             // A node does not close while a clean-up could still help.
             let is_closing = space.is_nearly_full(false) && !self.report.is_nearly_full();
             if is_closing || Instant::now() >= trims_logs_at {
+                known_builds.clear();
                 trims_logs_at = Instant::now() + std::time::Duration::from_hours(1);
                 let engine = self.engine.clone();
                 skep_os::blocking(move || engine.trim_task_logs()).await;
+            }
+            // A revision is forgotten when a newer one comes, and that brings another past build.
+            let builds = images.past_builds();
+            if !builds.is_subset(&known_builds) {
+                self.remove_forgotten(&builds).await;
+                known_builds = builds;
             }
             if space.to_free(0) > 0 && (is_closing || Instant::now() >= rests_until) {
                 self.clean(0).await;

@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn a_host_with_room_looks_once_a_minute_and_more_often_near_a_mark() {
-        let seconds = |gib: u64| until_next_look(Space { size: 100 << 30, free: gib << 30 }).as_secs();
+        let seconds = |gib: u64| until_next_look(Space::new(100 << 30, gib << 30)).as_secs();
         assert_eq!([50, 8, 6, 5, 3, 0].map(seconds), [60, 20, 3, 18, 3, 3]);
         assert_eq!(until_next_look(Space::default()), LONGEST_PAUSE);
     }

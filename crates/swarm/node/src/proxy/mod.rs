@@ -35,6 +35,8 @@ struct Sent {
     inputs: Option<Inputs>,
     /// See [`Inputs::authority`].
     authority: Option<String>,
+    /// The addresses of all hosts' proxies.
+    addresses: Vec<std::net::Ipv4Addr>,
 }
 
 impl HostProxy {
@@ -62,6 +64,7 @@ impl HostProxy {
             ..AssignmentSet::default()
         };
         let mut sent = locked(&self.sent);
+        sent.addresses = skep_agent::drain::proxy_addresses(set);
         sent.inputs = Some(Inputs {
             routes,
             awaits_secrets: !is_fresh,
@@ -73,6 +76,11 @@ impl HostProxy {
             authority: None,
         });
         self.send(&mut sent)
+    }
+
+    /// Returns the addresses from which the proxies of all hosts connect to tasks. Blocks while a plan is applied.
+    pub(crate) fn addresses(&self) -> Vec<std::net::Ipv4Addr> {
+        locked(&self.sent).addresses.clone()
     }
 
     /// Sets the authority that signs the dashboard's certificates.

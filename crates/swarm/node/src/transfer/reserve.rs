@@ -26,7 +26,7 @@ impl<R: Read> Read for KeepingReserve<'_, R> {
         if self.bytes_until_look == 0 {
             let disk = nix::sys::statvfs::statvfs(self.folder)?;
             let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-            let space = Space { size: bytes(disk.blocks()), free: bytes(disk.blocks_available()) };
+            let space = Space::new(bytes(disk.blocks()), bytes(disk.blocks_available()));
             if space.falls_below(Mark::Reserve, STEP_BYTES as u64) {
                 let text = format!("it does not fit on the node's disk ({space}); make room, or use --node");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, text));

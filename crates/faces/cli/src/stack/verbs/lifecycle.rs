@@ -1,12 +1,13 @@
 //! `skep stop`, `start`, `restart` and `pull`. The swarm does the work, and these commands wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::stack::ChoreReply;
 use skep_model::overview::StackMember;
+use skep_model::task::USUAL_STOP;
 
 use crate::api::{Api, PATIENCE, is_temporary, query};
 use crate::comeback::{Comeback, POLL_PERIOD, is_back};
@@ -134,7 +135,12 @@ enum Goal {
 }
 
 impl Goal {
-    fn is_reached(&self, member: &StackMember, tasks: &[skep_api::task::Task]) -> anyhow::Result<bool> {
+    fn is_reached(
+        &self,
+        member: &StackMember,
+        tasks: &[skep_api::task::Task],
+        waited: Duration,
+    ) -> anyhow::Result<bool> {
         let (name, row) = (&member.short_name, &member.service);
         let state = row.health.state.as_str();
         if matches!(self, Self::Stopped) {
@@ -143,14 +149,16 @@ impl Goal {
         }
         let is_old = |id: &String| matches!(self, Self::RunningWithout(old) if old.contains(id));
         let mut live = tasks.iter().filter(|task| task.service_id == member.id && !members::has_ended(task));
-        let has_old = live.any(|task| is_old(&task.id) && !member.lost_tasks.contains(&task.id));
+        let is_awaited = |task| !members::is_finishing(task) || waited < USUAL_STOP;
+        let has_old = live.any(|task| is_old(&task.id) && !member.lost_tasks.contains(&task.id) && is_awaited(task));
         Ok(is_back(row) && (row.mode == "scheduled" || !has_old))
     }
 }
 
 /// Prints each change of a service's state, until all have reached the goal or one stays at fault.
 async fn wait(api: &Api, stack: &str, flags: &StartFlags, mut pending: Vec<String>, goal: &Goal) -> anyhow::Result<()> {
-    let (mut comebacks, mut answered_at) = (BTreeMap::new(), Instant::now());
+    let begun = Instant::now();
+    let (mut comebacks, mut answered_at) = (BTreeMap::new(), begun);
     while !pending.is_empty() && (flags.wait || !flags.detach) {
         tokio::time::sleep(POLL_PERIOD).await;
         let (detail, tasks) = match members::with_tasks(api, stack).await {
@@ -160,7 +168,7 @@ async fn wait(api: &Api, stack: &str, flags: &StartFlags, mut pending: Vec<Strin
         answered_at = Instant::now();
         let awaited = std::mem::take(&mut pending);
         for member in detail.services.iter().filter(|member| awaited.contains(&member.service.name)) {
-            let (name, is_reached) = (&member.service.name, goal.is_reached(member, &tasks)?);
+            let (name, is_reached) = (&member.service.name, goal.is_reached(member, &tasks, begun.elapsed())?);
             let comeback = comebacks.entry(name.clone()).or_insert_with(|| Comeback::new(flags.named.quiet));
             comeback.follow(api, &member.short_name, &member.service, is_reached).await?;
             // After a restart, the update has watched the new tasks.

@@ -168,7 +168,7 @@ pub(super) async fn complete(caller: ImageCaller, name: String, mut bundle: Bund
 
 async fn build_hosts(State(state): State<ServerState>, RawJson(body): RawJson) -> Result<Json<Vec<BuildHost>>> {
     let placements = serde_json::from_slice(&body).map_err(|_| ApiError::invalid("the body has no placements"))?;
-    Ok(Json(state.deployer().build_hosts(&placements)?))
+    Ok(Json(state.deployer().build_hosts(&state, &placements)?))
 }
 
 async fn check(

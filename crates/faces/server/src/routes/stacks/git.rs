@@ -123,6 +123,7 @@ async fn deploy(
     let Asked { wish, following } = asked(&door, request, &query, &headers)?;
     let ready = prepare(&state, &door, &name, &wish, Purpose::Deploy).await?;
     door.check_again()?;
+    let files = ready.files;
     let mut reply = submit(&state, &door, ready, &query).await?;
     let known_secret = state.node().view()?.get::<GitSource>(&name).map(|source| source.spec.webhook_secret.clone());
     let Some((interval, identity)) = following else {
@@ -135,7 +136,7 @@ async fn deploy(
         SecretBytes(reply.webhook.insert(webhook).secret.clone().into())
     });
     let source = Box::new(GitSource { wish, interval, identity, webhook_secret });
-    door.write(Intent::Follow { stack: name, source, commit: reply.commit.clone() }).await.map_err(|error| {
+    door.write(Intent::Follow { stack: name, source, commit: reply.commit.clone(), files }).await.map_err(|error| {
         let text = format!("revision {} is wanted, but the stack does not follow the branch: {error}", reply.revision);
         ApiError::new(error.status, text)
     })?;

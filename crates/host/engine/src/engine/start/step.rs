@@ -18,6 +18,7 @@ use crate::engine::workspace::Workspace;
 use crate::error::{EngineError, Result};
 use crate::handle::Container;
 use crate::spec::mounts::SpecMount;
+use crate::spec::support::Limit;
 use crate::supervisor::protocol::Launch;
 
 #[derive(Default)]
@@ -30,10 +31,16 @@ pub struct BuildStep {
     pub secrets: Vec<TaskFile>,
 }
 
+pub struct StepEnd {
+    pub code: i32,
+    /// True if the kernel has killed any of its processes for lack of memory.
+    pub was_out_of_memory: bool,
+}
+
 type Output<'a> = &'a (dyn Fn(StdStream, &[u8]) + Sync);
 
 impl Engine {
-    /// Runs the step in `root`, which needs at least one layer, and returns its exit code. The future must not be
+    /// Runs the step in `root`, which needs at least one layer, and returns its end. The future must not be
     /// dropped: `cancel` kills the step.
     #[boxed]
     pub async fn run_step(
@@ -42,9 +49,16 @@ impl Engine {
         step: BuildStep,
         output: &(dyn Fn(StdStream, &[u8]) + Sync),
         cancel: &CancellationToken,
-    ) -> Result<i32> {
+    ) -> Result<StepEnd> {
         let _closing_waits = self.inner.tasks.token();
         let BuildStep { config, mut host_config, binds, secrets } = step;
+        // Every step has weights, and a kernel without their controllers is no news for the user.
+        if !self.limits().contains(&Limit::CpuShares) {
+            host_config.cpu_shares = 0;
+        }
+        if !self.limits().contains(&Limit::BfqWeight) {
+            host_config.blkio_weight = 0;
+        }
         for warning in self.validate(&config, &mut host_config)? {
             output(StdStream::Stderr, format!("WARNING: {warning}\n").as_bytes());
         }
@@ -59,13 +73,14 @@ impl Engine {
         let ran =
             async { self.launch_step(self.prepare_step(container.record(), secrets).await?, output, cancel).await };
         let code = ran.await;
+        let was_out_of_memory = self.cgroup(&container.record()).oom_kills() > 0;
         self.clean_up(&container).await;
         // The upper directory must be free before it is mounted as a layer.
         let unmounting = locked(&container.unmounting).take();
         if let Some(unmounting) = unmounting {
             let _ = unmounting.await;
         }
-        code
+        code.map(|code| StepEnd { code, was_out_of_memory })
     }
 
     async fn prepare_step(&self, record: Arc<ContainerRecord>, files: Vec<TaskFile>) -> Result<Launch> {

@@ -40,6 +40,11 @@ fn read_note(folder: &Path) -> Option<AsideNote> {
     serde_json::from_slice(&fs::read(folder.join(ASIDE_NOTE)).ok()?).ok()
 }
 
+/// Returns the name of the volume whose copy is set aside in the folder.
+pub fn name_of_set_aside(folder: &Path) -> Option<String> {
+    read_note(folder).map(|note| note.name)
+}
+
 /// Adds the note to the marker's file, which has its block already, and gives that file the note's name too. Users
 /// remove and purge volumes just when the disk is full.
 fn write_note_on_full_disk(folder: &Path, note: &AsideNote) -> io::Result<()> {

@@ -112,8 +112,9 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     let is_released = |name: &str| !changes_variables && chosen.contains(name);
     let has_dump = content.services.values().any(|entry| asks_for_dump(&entry.spec));
     let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };
+    let is_wanted = !deployment.is_followed || revisions::unchanged(&present, &present.base(), &content).is_none();
     let draft = Draft {
-        starts: revisions::stopped_among(&present, is_released, &mut warnings),
+        starts: revisions::stopped_among(&present, |name| is_wanted && is_released(name), &mut warnings),
         origin: deployment.origin.clone(),
         author: &deployment.author,
         content,

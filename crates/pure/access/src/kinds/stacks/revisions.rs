@@ -146,7 +146,7 @@ fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {
 
 /// Returns the revision that has this content already, and runs or is being rolled out. After any other end of the
 /// wanted revision a new one is made, so that the good files clear the stack's failure.
-fn unchanged(present: &Present<'_>, base: &Content, content: &Content) -> Option<u64> {
+pub(super) fn unchanged(present: &Present<'_>, base: &Content, content: &Content) -> Option<u64> {
     if let Some(coming) = present.coming {
         return (coming.content == *content).then_some(coming.number);
     }

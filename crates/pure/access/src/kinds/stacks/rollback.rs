@@ -22,13 +22,17 @@ use crate::kinds::data_rules::keep_policy_labels;
 use crate::request::Request;
 
 /// Returns the revision that a rollback without a number returns to: the last good one or, if the stack is exactly
-/// that, the good one before it.
+/// that, the last good one that differs from it. A deploy that only starts a stopped stack makes an equal one.
 pub fn rollback_target(view: &View, stack: &str) -> Option<u64> {
     let stored = view.get::<Stack>(stack)?;
     let good = view.good_revisions(stack).into_iter().map(|revision| revision.number);
     let is_changed = stored.spec.is_edited
         && !view.revision(stack, stored.spec.wanted).is_some_and(|wanted| is_only_restarted(view, wanted));
-    good.rev().find(|number| is_changed || *number != stored.spec.wanted)
+    let mut earlier = good.rev().filter(|number| is_changed || *number != stored.spec.wanted);
+    let content = |number: u64| view.revision(stack, number).map(|revision| &revision.content);
+    let has_failed = stored.status.ended.get(&stored.spec.wanted).is_some_and(|it| it.outcome.failure().is_some());
+    let differs = |number: &u64| is_changed || has_failed || content(*number) != content(stored.spec.wanted);
+    earlier.clone().find(differs).or_else(|| earlier.next())
 }
 
 /// Whether the stack is as in this revision, except for restarts. People try one before they roll a release back.

@@ -87,7 +87,7 @@ impl TaskMachine {
         let Some(pod) = self.pod.as_mut().filter(|pod| is_up && pod.has_facts()) else { return };
         // The leader may know of an end that a power failure has kept from this host's disk.
         if pod.is_dormant() && self.task.status.state.is_terminal() {
-            pod.stop(Duration::ZERO);
+            pod.stop(crate::drain::Drain::default());
         }
         out.extend(pod.advance(now).into_iter().map(Effect::Pod));
         if let Some((container, pid)) = self.task.status.container.as_mut().zip(pod.main_pid()) {

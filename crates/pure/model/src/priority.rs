@@ -1,0 +1,10 @@
+//! The low priority of builds, backups and previews. They get the processor and the memory that production leaves.
+
+/// A tenth of a container's usual weight. With less, a busy loop in production would hold up the build that mends it.
+pub const LOW_CPU_SHARES: i64 = 100;
+/// A fifth of the usual weight. Only some schedulers of disks know weights.
+pub const LOW_IO_WEIGHT: u16 = 100;
+/// The kernel adds this many thousandths of the memory to a process's size, and kills the largest. So builds die first,
+/// then previews, and then production.
+pub const BUILD_OOM_SCORE: i64 = 1000;
+pub const PREVIEW_OOM_SCORE: i64 = 900;
