@@ -73,6 +73,7 @@ mod servers;
 mod services;
 mod settings;
 mod sharing;
+mod small_hosts;
 mod stacks;
 mod swarm;
 mod systemd;

@@ -96,6 +96,33 @@ fn an_upgrade_under_load_restarts_no_task_and_can_be_repeated() {
     shell.soon("skep swarm upgrade --force --format '{{.Outcome}}' skep", "current\ncurrent\ncurrent");
 }
 
+#[test]
+fn an_upgrade_takes_the_hosts_file_from_a_release_and_checks_its_sum() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 0)) else { return };
+    let pack = "name=skep-9.0.0-$(uname -m)-linux; mkdir -p $name/bin release; cp $SKEP $name/bin/skep
+        echo >>$name/bin/skep; tar -c $name | gzip -1 >release/$name.tar.gz; cd release; sha256sum * >SHA256SUMS";
+    shell.sh(&format!("{pack}; cd ..; cp -r release damaged; echo | tee -a damaged/*.gz")).ok();
+    shell.sh("skep swarm upgrade --yes damaged").fails("does not match SHA256SUMS");
+    shell.says("skep swarm upgrade --yes --monitor 1s file://$PWD/release", "upgraded");
+    shell.sh(&format!("cmp skep-9*/bin/skep {}", program(&shell, 1))).ok();
+}
+
+#[test]
+fn replicas_without_data_do_not_stay_together_when_another_host_takes_tasks() {
+    const COMPOSE: &str = "
+services:
+  web: {image: skep/whoami, scale: 2}
+  files: {image: skep/whoami, scale: 2, volumes: ['data:/data']}
+volumes: {data: }";
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell.write("compose.yaml", COMPOSE);
+    shell.sh("skep node drain node2; skep deploy -p shop --monitor 0s; skep node activate node2").ok();
+    let nodes =
+        |service: &str| shell.sh(&format!("skep ps -p shop --format '{{{{.Node}}}}' {service} | sort | xargs")).ok();
+    eventually(LATER * 2, "a replica has moved", || nodes("web") == "node1 node2");
+    assert_eq!(nodes("files"), "node1 node1");
+}
+
 /// A program that passes the checks, unless its macros say otherwise, and is no daemon.
 const IMPOSTOR: &str = r#"
     #include <stdio.h>

@@ -7,11 +7,11 @@ use crate::deploy::project::{DEPLOY, Project, has, swarm};
 
 const FOLDER: &str = "/var/lib/postgresql/data";
 
-/// A swarm with an image that has the name and the `VOLUME` of PostgreSQL's, and only sleeps.
+/// A swarm with an image that has the name, the port and the `VOLUME` of PostgreSQL's, but no database.
 fn with_database_image() -> Option<Shell> {
     let shell = swarm(1, 0)?;
     let volume = format!("VOLUME {FOLDER}");
-    let import = ["import", "-c", r#"CMD ["sleep", "600"]"#, "-c", &volume, "-", "postgres:1"];
+    let import = ["import", "-c", r#"CMD ["httpd", "-f", "-p", "5432"]"#, "-c", &volume, "-", "postgres:1"];
     shell.lab.docker_with_input(1, &import, &busybox_tar()).ok();
     Some(shell)
 }

@@ -49,12 +49,12 @@ pub(crate) fn serve_folder(shell: &Shell, name: &str) -> String {
 }
 
 /// A script that asks the first host's API as its owner.
-fn api(path: &str) -> String {
+pub(super) fn api(path: &str) -> String {
     format!("curl -sS -m 20 --unix-socket ${{HOST1#unix://}} 'http://skep{path}'")
 }
 
 /// Waits until the leader has tried this commit, and returns the stack's row.
-fn tried(project: &Project<'_>, commit: &str) -> String {
+pub(super) fn tried(project: &Project<'_>, commit: &str) -> String {
     project.shell.soon(&api("/skep/stacks"), commit);
     project.sh(&api("/skep/stacks")).ok()
 }

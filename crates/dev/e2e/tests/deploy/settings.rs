@@ -92,7 +92,7 @@ fn a_task_starts_slowly_under_its_own_names_and_keeps_its_devices_and_its_images
 #[test]
 fn a_global_service_with_a_host_port_is_updated_again_and_again() {
     let Some(shell) = swarm(1, 2) else { return };
-    let compose = "services: {web: {image: busybox, command: sleep 1d, stop_grace_period: 0s, environment: [ROUND], \
+    let compose = "services: {web: {image: busybox, command: httpd -f, stop_grace_period: 0s, environment: [ROUND], \
                    ports: [{target: 80, published: 8093, mode: host}], deploy: {mode: global}}}";
     Project::new(&shell, "shop", compose);
     for round in 0..4 {

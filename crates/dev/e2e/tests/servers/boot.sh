@@ -15,6 +15,8 @@ for folder in etc usr; do
     mount -t overlay -o "lowerdir=/$folder,upperdir=$disk/$folder,workdir=$disk/$folder.work" overlay /$folder
 done
 mount --bind "$disk/lib" /var/lib
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 if [ ! -d /etc/units ]; then
     rm -rf /usr/bin/skep /usr/local/bin/skep /etc/skep /etc/docker /etc/ufw /usr/bin/systemctl
     mkdir -p /etc/units /etc/docker /etc/sudoers.d

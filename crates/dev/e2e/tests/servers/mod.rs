@@ -1,4 +1,4 @@
-//! Tests of a laptop and its servers: setup, login, slow links, other kinds of hosts, and the takeover of Docker.
+//! Tests of a laptop and its servers: setup, login, upkeep, slow links, other kinds of hosts, and the takeover of Docker.
 
 mod bare;
 mod kinds;
@@ -6,3 +6,4 @@ mod laptop;
 mod manual;
 mod setup;
 mod takeover;
+mod upkeep;

@@ -9,6 +9,8 @@ for word; do
         *) verb=${verb:-$word} ;;
     esac
 done
+# The test that finds this file restarts the host.
+[ "$verb" != reboot ] || exec touch /run/reboot-asked
 [ -n "$unit" ] || exit 4
 runs() { [ -e "/run/$unit.unit" ] && [ -e "/proc/$(cat "/run/$unit.unit")" ]; }
 start() {

@@ -1,0 +1,56 @@
+//! A followed branch whose commits are built, and whose repository has other projects too.
+
+use crate::deploy::git::{api, commit, serve, tried};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
+
+/// Returns the repository of the stack `shop`, which follows its folder `shop`.
+fn followed(shell: &skep_e2e::shell::Shell) -> Project<'_> {
+    let project = Project { shell, name: "repository" };
+    project.write("shop/compose.yaml", "services: {web: {build: ., command: sleep 1d, stop_grace_period: 0s}}");
+    release(&project, "echo 1 >/version");
+    project.exits(0, &format!("{DEPLOY} -p shop --git {}#main:shop --watch --interval 1s", serve(&project)));
+    project
+}
+
+/// Commits a Dockerfile with this step, and returns the commit's hash.
+fn release(project: &Project<'_>, step: &str) -> String {
+    project.write("shop/Dockerfile", &format!("FROM busybox\nRUN {step}\n"));
+    commit(project, "Release")
+}
+
+const VERSION: &str = "echo version $(skep exec -T -p shop web cat /version)";
+
+#[test]
+fn a_running_build_is_shown_and_a_newer_commit_cancels_it() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = followed(&shell);
+    let hung = release(&project, "sleep 3333");
+    shell.soon("skep stack ls --format '{{.State}}'", "building");
+    shell.says("skep stack inspect shop", &hung[..7]);
+    let steps = "echo steps: $(skep lab exec --name $LAB node1 -- pgrep -cxf 'sleep 3333')";
+    shell.soon(steps, "steps: 1");
+
+    release(&project, "echo 3 >/version");
+    shell.soon(VERSION, "version 3");
+    shell.soon(steps, "steps: 0");
+    shell.soon("skep stack ls --format '{{.State}}'", "running");
+}
+
+#[test]
+fn a_commit_to_other_files_neither_starts_a_stopped_stack_nor_undoes_a_rollback() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = followed(&shell);
+    let commit_to_blog = |text: &str| {
+        project.write("blog/post.md", text);
+        tried(&project, &commit(&project, "Blog"))
+    };
+    shell.sh("skep stop -p shop").ok();
+    has(&commit_to_blog("first"), &[r#""Revision":1"#]);
+    assert_eq!(shell.sh("docker ps -q").ok(), "");
+
+    tried(&project, &release(&project, "echo 2 >/version"));
+    has(&project.sh(&api("/skep/stacks/shop/progress?revision=2")).ok(), &[r#""ExitCode":0"#]);
+    shell.sh("skep stack rollback shop").ok();
+    has(&commit_to_blog("second"), &[r#""Revision":3"#]);
+    shell.says(VERSION, "version 1");
+}
