@@ -8,6 +8,7 @@ mod api;
 mod auto;
 mod backups;
 mod build;
+mod busy_build;
 mod cluster;
 mod crowd;
 mod dashboard;
@@ -25,6 +26,7 @@ mod lab;
 mod logs;
 mod machine;
 mod network;
+mod node_site;
 mod overlays;
 mod plots;
 mod programs;
@@ -49,7 +51,8 @@ use services::ImageTar;
 enum Part {
     /// One host: run, exec, logs, cp, import, load and pull; needs docker-registry and 12 GB of disk
     Engine,
-    /// docker build with and without its cache, and a built image's way to other nodes; needs buildx
+    /// docker build with and without its cache and beside a shop, and a built image's way to other nodes; needs buildx
+    /// and PostgreSQL
     Build,
     /// Services on one manager and two workers
     Services,
@@ -57,7 +60,8 @@ enum Part {
     Deploy,
     /// Three managers: killed leaders and hosts, writes, reads, a restart with 10,000 tasks
     Cluster,
-    /// Requests lost in updates, scaling down and drain, at 1,000 per second; skep only
+    /// Requests lost in updates, scaling down and drain at 1,000 per second, and in deploys of a Node server; skep
+    /// only, needs node
     Drops,
     /// The proxy beside others; needs traefik, caddy, nginx, haproxy, h2load and ab
     Http,
@@ -269,7 +273,9 @@ impl Run<'_> {
                 build::measure(skep, None, tar, size, ours)?;
                 if peer.is_some() {
                     build::measure(skep, peer, tar, size, theirs)?;
+                    busy_build::measure(skep, peer, theirs)?;
                 }
+                busy_build::measure(skep, None, ours)?;
                 build::spread(skep, tar, size, ours)?;
             }
             Part::Services => {
@@ -297,7 +303,10 @@ impl Run<'_> {
                     cluster::measure(skep, "peer", peer, options.kills.min(3), tar, theirs)?;
                 }
             }
-            Part::Drops => drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, size, ours))?,
+            Part::Drops => {
+                drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, size, ours))?;
+                node_site::measure(skep, ours)?;
+            }
             Part::Http => http::measure(skep, tar, rounds, size, ours)?,
             Part::Overlays => overlays::measure(skep, tar, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Network => network::measure(skep, options, tar, ours)?,

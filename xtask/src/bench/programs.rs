@@ -21,6 +21,7 @@ fn needed_by(part: Part) -> &'static [(&'static str, &'static str)] {
         ],
         Part::Overlays => &[IPERF, ("wrk", "apt install wrk")],
         Part::Auto => &[IPERF],
+        Part::Drops => &[("node", "apt install nodejs")],
         Part::Network => &[("wrk", "apt install wrk"), NGINX, HAPROXY, IPERF],
         Part::Dashboard | Part::Scale => &[("chromium", "./test installs it"), ("node", "./test installs it")],
         Part::Volumes => &[
