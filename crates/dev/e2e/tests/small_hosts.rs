@@ -123,3 +123,14 @@ fn on_a_full_disk_a_lone_manager_names_what_can_go_and_starts_stops_and_purges()
     shell.soon("skep node df | grep -c 'old copies' | xargs echo copies:", "copies: 0");
     project.inside("db", "head -c 10000000 /dev/zero >/data/more");
 }
+
+#[test]
+fn the_marked_node_builds_and_gets_a_base_that_only_the_manager_has() {
+    let Some(shell) = crate::deploy::project::swarm(1, 1) else { return };
+    let project = Project::new(&shell, "shop", BUILT);
+    project.write("Dockerfile", "FROM own-base\nRUN cp /base /built\n");
+    shell.sh("printf 'FROM busybox\\nRUN echo ours >/base' | docker build -qt own-base -").ok();
+    shell.change("docker node update --label-add skep.builder=true node2");
+    has(&project.deploy(0), &["on node2"]);
+    assert_eq!(project.inside("web", "cat /built"), "ours");
+}

@@ -191,6 +191,9 @@ pub(crate) fn of_service(
         }
         Some(UpdateState::RollbackStarted) => Some(health("rolling back", Tone::Warning, updated())),
         Some(UpdateState::Updating) if is_rolled_back => Some(health("rolling back", Tone::Warning, updated())),
+        _ if view.is_recovering() && row.running < row.desired => {
+            Some(health("starting", Tone::Busy, "It waits until the swarm's images and data are restored."))
+        }
         _ if row.failing => {
             Some(health("failing", Tone::Bad, finding.as_deref().unwrap_or("Its tasks have failed repeatedly.")))
         }

@@ -123,10 +123,11 @@ impl BuildLog {
 
 impl Drop for BuildLog {
     fn drop(&mut self) {
+        const INTERRUPTED: &str = "The build was cancelled, by a newer commit or by the end of its client.";
         if self.output.is_empty() && self.error.is_none() {
             return;
         }
-        let error = self.error.take().or_else(|| (!self.has_image).then(|| "The build was interrupted.".to_owned()));
+        let error = self.error.take().or_else(|| (!self.has_image).then(|| INTERRUPTED.to_owned()));
         let [stack, service, output] = [&mut self.stack, &mut self.service, &mut self.output].map(std::mem::take);
         self.queue.send(Happening::Built { at: now(), stack, service, output, error });
     }

@@ -55,7 +55,7 @@ pub(super) fn api(path: &str) -> String {
 
 /// Waits until the leader has tried this commit, and returns the stack's row.
 pub(super) fn tried(project: &Project<'_>, commit: &str) -> String {
-    project.shell.soon(&api("/skep/stacks"), commit);
+    project.shell.soon(&api("/skep/stacks"), &format!(r#""Commit":"{commit}""#));
     project.sh(&api("/skep/stacks")).ok()
 }
 

@@ -151,6 +151,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
                 continue;
             }
             let image = task.spec.container_spec.as_ref().map_or("", |container| &container.image);
+            let since = if super::members::is_finishing(task) { task.updated_at } else { task.status.timestamp };
             rows.push(json!({
                 "ID": format!("{:.12}", task.id),
                 "Name": format!("{}.{slot}", member.service.name),
@@ -158,7 +159,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
                 "Node": hostname(task),
                 "State": if is_lost(task) { "lost" } else { super::members::shown_state(task) },
                 "DesiredState": task.desired_state,
-                "Since": time::age(&task.status.timestamp.0.to_string()).unwrap_or_default(),
+                "Since": time::age(&since.0.to_string()).unwrap_or_default(),
                 "Image": image.split_once('@').map_or(short_digests(image), |(name, _digest)| name),
                 "Error": task.status.error,
                 "Ports": member.ports.join(", "),

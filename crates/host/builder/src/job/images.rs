@@ -68,14 +68,19 @@ impl Job {
         if let Some(tenant) = &self.host.tenant {
             return self.snapshot(&self.tenants_config(tenant, name, platform, task).await?);
         }
-        if self.request.get("image-resolve-mode") != "pull"
-            && let Ok(config) = self.stored_config(name, platform)
-        {
-            return self.snapshot(&config);
+        let is_native = normalize_platform(platform)? == normalize_platform("")?;
+        if self.request.get("image-resolve-mode") != "pull" {
+            // A stack's build may run on another node than the one that has its base.
+            if is_native && let Err(error) = self.images().get_from_swarm(name).await {
+                tracing::warn!(%error, name, "cannot get a base image from another node");
+            }
+            if let Ok(config) = self.stored_config(name, platform) {
+                return self.snapshot(&config);
+            }
         }
         let pull = async {
             // A name stands for one platform in the store, and keeps standing for this host's.
-            if normalize_platform(platform)? != normalize_platform("")? {
+            if !is_native {
                 let (config, _layers) = self.pull_into_cache(name, platform, task).await?;
                 return self.snapshot(&config);
             }

@@ -7,8 +7,8 @@ use crate::state::tag_key;
 use crate::{ImageStore, Result, boxed};
 
 impl ImageStore {
-    /// Brings the image of a new container here if another node has it, and this host has none of its own by that
-    /// name. Finding none is no error: the client then pulls it.
+    /// Brings the image of a new container or of a build here if another node has it, and this host has none of its own
+    /// by that name. Finding none is no error: it is then pulled.
     #[boxed]
     pub async fn get_from_swarm(&self, image: &str) -> Result<()> {
         let Some(peers) = self.inner.peers.get() else { return Ok(()) };

@@ -27,9 +27,9 @@ use crate::upstream::pool::Wanted;
 const DELIVERIES: u32 = 3;
 /// Pause between attempts while no backend takes connections.
 const PAUSE: Duration = Duration::from_millis(25);
-/// A server may close an idle connection just when a request sets out, and some do so after one second. So a request
+/// A server may close an idle connection just when a request sets out, and some do so within a second. So a request
 /// that cannot be repeated takes no connection that has been idle for longer than this.
-const SAFE_IDLE_TIME: Duration = Duration::from_millis(500);
+const SAFE_IDLE_TIME: Duration = Duration::from_millis(100);
 
 pub(super) fn no_server() -> Response {
     body::error(StatusCode::SERVICE_UNAVAILABLE, "no available server\n")

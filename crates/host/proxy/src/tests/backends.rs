@@ -176,6 +176,6 @@ async fn only_a_request_that_can_be_repeated_takes_a_connection_that_has_been_id
         assert_eq!(client.send(method, "app", &[], "").await.unwrap().status, 200);
         assert_eq!(task.state.connections.load(Relaxed), connections, "{method}");
         // The idle time is what is tested.
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }

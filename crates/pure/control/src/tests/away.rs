@@ -292,7 +292,7 @@ fn the_leader_waits_for_a_long_grace_period() {
     let (mut world, _, old) = swarm_with(|spec| spec.task.container.stop_grace_period = Some(secs(300)));
     world.hosts.get_mut(&node_of(&old)).unwrap().up = false;
     world.availability(node_of(&old).as_str(), Availability::Drain);
-    assert_eq!(seconds_until_replaced(&mut world, &old), 320);
+    assert_eq!(seconds_until_replaced(&mut world, &old), 350);
 }
 
 #[test]

@@ -191,7 +191,15 @@ fn finishing(view: &View, service: &Service) -> Option<String> {
 fn awaited_old_task(view: &View, service: &Service, now: Timestamp) -> Option<String> {
     let old = stopping_tasks(view, service).find(|task| now.since(task.meta.updated_at) >= SLOW_START)?;
     view.tasks_of_service(&service.id).find(|task| task.is_live() && task.replaces.as_ref() == Some(&old.id))?;
-    Some(format!("{} Its successor must wait for that.", finishing(view, service)?))
+    let reason = match skep_model::overlap::hindrance(&service.spec) {
+        Some(hindrance) => format!("the service {}", hindrance.phrase()),
+        None => "the order of its updates is stop-first".to_owned(),
+    };
+    Some(format!(
+        "{} Its successor waits for that, because {reason}. If two may run at once, add \
+         `deploy: {{update_config: {{order: start-first}}}}`.",
+        finishing(view, service)?
+    ))
 }
 
 /// Describes a canary that serves. It has no counts, because a client without a terminal prints each new text.
