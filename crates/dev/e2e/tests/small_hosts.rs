@@ -134,3 +134,16 @@ fn the_marked_node_builds_and_gets_a_base_that_only_the_manager_has() {
     has(&project.deploy(0), &["on node2"]);
     assert_eq!(project.inside("web", "cat /built"), "ours");
 }
+
+#[test]
+fn only_the_data_of_the_last_removed_preview_is_kept() {
+    const COPIES: &str = "echo [$(skep node df --format '{{.Kind}} {{.Name}}' | sed -n 's/^set-aside //p' | sort)]";
+    let Some(shell) = host(&[]) else { return };
+    let project = Project::new(&shell, "shop", WITH_DATA);
+    project.exits(0, &format!("{DEPLOY}; skep preview enable --domain preview.test"));
+    for name in ["first", "second"] {
+        project.exits(0, &format!("{DEPLOY} --preview {name}; skep exec -T --preview {name} db touch /data/row"));
+        project.exits(0, &format!("skep down --preview {name} --yes"));
+        shell.soon(COPIES, &format!("[shop--{name}_data]"));
+    }
+}

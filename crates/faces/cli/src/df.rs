@@ -30,6 +30,9 @@ impl Df {
         if self.list.is_for_people() {
             to_stdout(&[Line::text(&summary(&disk))]);
             disk.items = largest(&disk);
+            if percent(disk.used_inodes, disk.free_inodes) > percent(disk.used_bytes, disk.free_bytes) {
+                disk.items.sort_by_key(|item| std::cmp::Reverse(item.inodes));
+            }
         }
         let row = |item: &DiskItem| {
             let (what, advice) = words(item);
@@ -47,8 +50,11 @@ impl Df {
     }
 }
 
+fn percent(used: u64, free: u64) -> u128 {
+    (u128::from(used) * 100).div_ceil(u128::from(used + free).max(1))
+}
+
 fn summary(disk: &DiskUse) -> String {
-    let percent = |used: u64, free: u64| (u128::from(used) * 100).div_ceil(u128::from(used + free).max(1));
     let (bytes, free) = (percent(disk.used_bytes, disk.free_bytes), format_bytes(disk.free_bytes));
     let inodes = percent(disk.used_inodes, disk.free_inodes);
     format!("The disk of {} is {bytes}% full, with {free} free; {inodes}% of its inodes are used.", disk.data_root)

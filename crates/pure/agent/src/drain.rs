@@ -10,7 +10,8 @@ use skep_model::task::Task;
 
 /// Time that any connection gets, also an idle one.
 pub const FOR_ANY_CONNECTION: Duration = Duration::from_secs(1);
-/// Time for open requests while other tasks serve, so that nobody waits for this one.
+/// Time for open requests while other tasks serve, so that nobody waits for this one. A task without data gets its
+/// grace period if that is longer.
 const BESIDE_OTHERS: Duration = Duration::from_secs(30);
 /// The same for a site's last task. The proxies hold new requests meanwhile, and for the start of its successor.
 const FOR_LAST_TASK: Duration = Duration::from_secs(10);
@@ -32,8 +33,9 @@ impl Drain {
     pub(crate) fn of(set: &AssignmentSet, task: &Task) -> Self {
         let is_site = set.routed.get(&task.service_id).is_some_and(|service| service.network.is_some());
         let is_of_compose = task.spec.container.extras.as_ref().is_some_and(|extras| extras.resolves_own_names);
+        let has_data = written_by(&task.spec).next().is_some();
         // A database's clients may wait for an answer for ever, as those of a queue do.
-        if !is_site && !(is_of_compose && written_by(&task.spec).next().is_none()) {
+        if !is_site && (has_data || !is_of_compose) {
             return Self::SHORT;
         }
         let serving = set.endpoints.values().filter(|other| other.service_id == task.service_id && other.serving);
@@ -43,7 +45,8 @@ impl Drain {
             releases => {
                 let is_last_of_release = is_site && !releases.contains(&task.spec_version);
                 let least = if is_last_of_release { FOR_ASSETS } else { Duration::ZERO };
-                Self { least, limit: BESIDE_OTHERS, awaits_streams: is_site }
+                let limit = if has_data { BESIDE_OTHERS } else { BESIDE_OTHERS.max(task.stop_grace_period()) };
+                Self { least, limit, awaits_streams: is_site }
             }
         }
     }

@@ -17,7 +17,7 @@ use skep_model::resource::Stored;
 use skep_model::service::Service;
 use skep_model::stack::git::GitSource;
 use skep_model::stack::previews::{Preview, PreviewRules, split};
-use skep_model::stack::{Content, Gate, Revision, Stack};
+use skep_model::stack::{Content, Gate, Origin, Revision, Stack};
 use skep_store::View;
 
 pub use self::detail::detail;
@@ -202,8 +202,12 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         Some((_, row)) => Health { summary: format!("{}: {}", row.name, row.health.summary), ..row.health.clone() },
     };
     let of_services = of_stopped(view, members).filter(|_| of_services.tone <= Tone::Good).unwrap_or(of_services);
+    let wanted = stack.filter(|_| git.is_some()).and_then(|stack| view.revision(stack.name, stack.spec.wanted));
+    let by_hand = wanted.filter(|revision| matches!(revision.origin, Origin::Rollback { .. })).map(|_| {
+        health("rolled back", Tone::Good, "A user has rolled it back. That holds until a commit changes its files.")
+    });
     // The last of equally bad states wins.
-    [Some(of_services), build, branch, last_deploy]
+    [Some(of_services), by_hand.filter(|_| members.iter().any(|(_, row)| row.running > 0)), build, branch, last_deploy]
         .into_iter()
         .flatten()
         .max_by_key(|state| state.tone)

@@ -268,3 +268,16 @@ secrets: {key: {file: key}}"#;
     shop.exits(0, "skep stop long");
     assert_eq!(shop.tasks("web"), tasks);
 }
+
+#[test]
+fn a_run_before_the_first_deploy_gets_the_services_that_it_needs_and_no_others() {
+    const COMPOSE: &str = "
+services:
+  db: {image: skep/whoami}
+  web: {image: busybox, command: sleep 1d, depends_on: [db]}";
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", COMPOSE);
+    let output = shop.sh("skep run -p store -f compose.yaml web wget -qO- db").ok();
+    assert!(output.starts_with("Hostname:"), "{output}");
+    shell.soon("echo [$(docker service ls --format '{{.Name}}')]", "[store_db]");
+}

@@ -113,3 +113,21 @@ fn a_published_port_gets_a_request_if_the_label_names_a_path() {
     shop.deploy(0);
     has(&shop.exits(3, &format!("STATUS=500 {DEPLOY}")), &["status 500"]);
 }
+
+#[test]
+fn a_published_port_80_is_held_to_its_page_only_once_that_has_been_served() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let file = "services: {web: {image: site, environment: [STATUS, BEFORE, PORT=80], ports: ['8095:80']}}";
+    let shop = Project::new(&shell, "shop", file);
+    let deploy =
+        |status: u16, code: i32| shop.exits(code, &format!("STATUS={status} BEFORE='date >>/tmp/log' {DEPLOY}"));
+    let await_checks = || in_time(&shell, "docker exec shop_web.1 sed -n '2s/.*/twice/p' /tmp/log", "twice");
+    deploy(500, 0);
+    await_checks();
+    shell.says("skep stack ls", "running");
+    deploy(200, 0);
+    let after_deploy = "docker exec shop_web.1 rm /tmp/log";
+    shell.sh(after_deploy).ok();
+    await_checks();
+    has(&deploy(503, 3), &["status 503"]);
+}

@@ -46,6 +46,17 @@ impl StackChoice {
         Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
     }
 
+    /// Returns the same choice as flags of `skep deploy`.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let flag = |name: &'static str| move |value: &String| format!("--{name}={value}");
+        (self.project_name.iter().map(flag("project-name")))
+            .chain(self.file.iter().map(flag("file")))
+            .chain(self.env_file.iter().map(flag("env-file")))
+            .chain(self.project_directory.iter().map(flag("project-directory")))
+            .chain(self.preview.iter().map(flag("preview")))
+            .collect()
+    }
+
     pub(super) fn options(&self) -> anyhow::Result<Options> {
         Ok(Options {
             files: self.file.iter().map(|path| to_slashes(path)).collect(),

@@ -72,8 +72,8 @@ impl Job {
         let failed = format!("process {command:?} did not complete successfully");
         match running.await.map_err(std::io::Error::other)? {
             // A script may ignore the end of a process, and its result would then stay in the cache.
-            (_, Ok(StepEnd { code, was_out_of_memory: true })) if !has_own_limit => Err(invalid(format!(
-                "{failed}: exit code: {code}: the host ran out of memory, and a build is killed before the services. \
+            (_, Ok(StepEnd { was_out_of_memory: true, .. })) if !has_own_limit => Err(invalid(format!(
+                "{failed}: the host ran out of memory, and a build is killed before the services. \
                  Run fewer jobs at once, add swap, or give a larger node the label {BUILDER_LABEL}=true"
             ))),
             (root, Ok(StepEnd { code: 0, .. })) => {

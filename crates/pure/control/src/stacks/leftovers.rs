@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use skep_model::backup::BackupRun;
 use skep_model::resource::{Resource, Stored};
-use skep_model::stack::previews::Preview;
+use skep_model::stack::previews::{self, Preview};
 use skep_model::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
-use skep_model::volume::Volume;
+use skep_model::volume::{Home, Volume};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 
@@ -131,6 +131,7 @@ pub(super) fn remove_previews(plan: &mut Plan, view: &View) {
         if is_restoring || volumes.iter().any(|volume| volume.status.moving.is_some()) {
             continue;
         }
+        expire_earlier_previews(plan, view, stack);
         for volume in volumes.iter().filter(|volume| volume.status.home.node().is_some()) {
             let mut status = volume.status.clone();
             status.forget();
@@ -141,6 +142,28 @@ pub(super) fn remove_previews(plan: &mut Plan, view: &View) {
         }
         if let Some(removal) = view.delete::<Preview>(stack) {
             plan.push(removal);
+        }
+    }
+}
+
+/// Only the data of a stack's last removed preview is kept, so that many short previews do not fill a disk.
+fn expire_earlier_previews(plan: &mut Plan, view: &View, removed: &str) {
+    let (production, now) = (previews::split(removed).map(|(production, _)| production), plan.now());
+    let is_of_earlier = |volume: &Stored<'_, Volume>| {
+        volume.status.home == Home::Forgotten
+            && volume.spec.labels.get(STACK_LABEL).is_some_and(|stack| {
+                previews::split(stack).is_some_and(|(other, _)| Some(other) == production)
+                    && volume.name.starts_with(&format!("{stack}_"))
+                    && view.get::<Stack>(stack).is_none()
+            })
+    };
+    for volume in view.all::<Volume>().filter(is_of_earlier) {
+        let mut status = volume.status.clone();
+        // A copy that a user has set aside is kept for longer, and stays.
+        let ends = status.spent.iter_mut().filter_map(|copy| copy.kept_until.as_mut());
+        ends.filter(|end| **end <= now.plus(PREVIEW_DATA_KEPT)).for_each(|end| *end = now.min(*end));
+        if status != *volume.status {
+            plan.push(view.put(volume.with_status(status)));
         }
     }
 }

@@ -250,7 +250,9 @@ impl Sight {
         self.answers.iter().filter(|(page, _)| self.pages.contains(page)).find_map(|(page, answer)| {
             let url = page.url();
             match answer {
+                PageAnswer::Refused if page.is_guessed => Some(Trouble::PortClosed(page.server.port)),
                 PageAnswer::Refused => Some(Trouble::RouteClosed(page.server.port)),
+                _ if page.is_guessed && !verdict.pages.contains(&url) => None,
                 PageAnswer::Status(400 | 403 | 404) if verdict.pages.contains(&url) => {
                     Some(Trouble::Answer { url, answer: answer.clone() })
                 }

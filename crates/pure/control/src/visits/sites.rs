@@ -20,6 +20,7 @@ use crate::routing::{Routing, takings};
 
 /// Limit of the ports of one task that get requests.
 const MAX_PAGES: usize = 4;
+const HTTP_PORT: u16 = 80;
 
 /// A request that the leader sends to each task, as the proxy would.
 #[derive(Clone, PartialEq)]
@@ -30,6 +31,8 @@ pub struct Page {
     pub path: String,
     /// True if visitors come by HTTPS.
     pub is_secure: bool,
+    /// True if only the port's number speaks for HTTP. The page then counts once it has been served.
+    pub is_guessed: bool,
 }
 
 #[derive(Default)]
@@ -75,22 +78,33 @@ impl Page {
             (SiteCheck::Route, Some(own)) if own.port.is_none() => own.path.to_string(),
             (SiteCheck::Route, _) => router.rewritten(front)?,
         };
-        Some(Self { server, host: host.replace('*', "www"), path, is_secure: router.traffic == Traffic::Https })
+        let is_secure = router.traffic == Traffic::Https;
+        Some(Self { server, host: host.replace('*', "www"), path, is_secure, is_guessed: false })
     }
 
-    /// A published port may speak any protocol, so it gets a request only if the label names a path.
-    fn of_published_port(service: &Service) -> Option<Self> {
-        let SiteCheck::Path(path) = SiteCheck::read(&service.spec.labels).ok()? else { return None };
+    /// A published port may speak any protocol, so it gets a request only if the label names a path. The exception is
+    /// port 80 of a service of `skep deploy`, once that has listened.
+    fn of_published_port(view: &View, service: &Service) -> Option<Self> {
         let ports = service.spec.ingress_ports().filter(|port| port.protocol == Protocol::Tcp);
+        let mut ports = ports.map(|port| port.target_port);
+        let is_of_compose = service.spec.task.container.extras.as_ref().is_some_and(|extras| extras.resolves_own_names);
+        let has_served = |port: &u16| view.verdict(&service.id).is_some_and(|it| it.main_port == Some(*port));
+        let (port, path, is_guessed) = match SiteCheck::read(&service.spec.labels).ok()? {
+            SiteCheck::Path(path) => (ports.min()?, path, false),
+            SiteCheck::Route if is_of_compose => {
+                (ports.find(|port| *port == HTTP_PORT).filter(has_served)?, "/".to_owned(), true)
+            }
+            SiteCheck::Route | SiteCheck::Port | SiteCheck::Off => return None,
+        };
         let server = Server {
             location: Location::Pool(service.spec.name.clone()),
-            port: ports.map(|port| port.target_port).min()?,
+            port,
             weight: 1,
             scheme: Scheme::Http,
             transport: Arc::default(),
             health_check: None,
         };
-        Some(Self { server, host: "localhost".to_owned(), path, is_secure: false })
+        Some(Self { server, host: "localhost".to_owned(), path, is_secure: false, is_guessed })
     }
 
     /// The leader asks each port for its page with the lowest rank.
@@ -149,7 +163,7 @@ impl Sites {
                 let routers = routers_of.remove(service.spec.name.as_str()).unwrap_or_default();
                 site.obstacle = crate::explain::routes::obstacle(view, config, service, &routers);
             }
-            if !has_routes && let Some(page) = Page::of_published_port(service) {
+            if !has_routes && let Some(page) = Page::of_published_port(view, service) {
                 site.network = view.ingress_network().map(|network| network.id.clone());
                 site.routed.insert(page.server.port, Some(page));
             }

@@ -15,6 +15,9 @@ use super::sockets::{network_of, quiet};
 use crate::proxy::HostProxy;
 
 const PERIOD: Duration = Duration::from_millis(100);
+/// Time for which a moment without any request is looked for, and how often.
+const LULL_AWAITED: Duration = Duration::from_secs(2);
+const LULL_PERIOD: Duration = Duration::from_millis(5);
 
 /// `pid` is any of the container's processes. On a kernel without the module `tcp_diag`, requests get one second.
 pub(super) async fn await_end(pid: i32, drain: Drain, proxy: Arc<HostProxy>) {
@@ -31,9 +34,17 @@ pub(super) async fn await_end(pid: i32, drain: Drain, proxy: Arc<HostProxy>) {
         let Ok(connections) = sockets.accepted() else { return };
         let open = still_open(&connections, awaited.as_ref(), &proxies);
         if awaited.insert(open).is_empty() {
-            return;
+            return await_lull(&sockets, deadline.min(Instant::now() + LULL_AWAITED)).await;
         }
         sleep(PERIOD).await;
+    }
+}
+
+/// Clients that keep their connections go on sending. One that is between two requests notices the end of its
+/// connection, and opens another.
+async fn await_lull(sockets: &Listeners, deadline: Instant) {
+    while Instant::now() < deadline && sockets.accepted().is_ok_and(|all| all.iter().any(|it| it.owes_answer)) {
+        sleep(LULL_PERIOD).await;
     }
 }
 

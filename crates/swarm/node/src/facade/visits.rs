@@ -12,7 +12,7 @@ use super::{Node, listeners};
 impl Node {
     #[boxed]
     pub async fn visit(&self, address: Ipv4Addr, page: &Page) -> PageAnswer {
-        let Page { server, host, path, is_secure } = page;
+        let Page { server, host, path, is_secure, .. } = page;
         let visit = Visit { server, address, host, path, is_secure: *is_secure, limit: PAGE_TIMEOUT };
         skep_proxy::visit(self.inner.host().proxy.way_to_tasks(), visit).await
     }

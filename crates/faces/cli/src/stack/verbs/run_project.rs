@@ -10,6 +10,7 @@ use crate::api::Api;
 use crate::disk::Disk;
 use crate::output::{Line, to_stderr};
 use crate::stack::choice::StackChoice;
+use crate::stack::deploy::{DeployFlags, deploy};
 use crate::stack::display::Form;
 use crate::stack::project::Project;
 use crate::stack::{path, warn};
@@ -33,15 +34,41 @@ impl Folder<'_> {
         refusal: anyhow::Error,
     ) -> anyhow::Result<Bytes> {
         let text = refusal.to_string();
-        if !text.contains(NO_SERVICE) && !text.contains(&format!("stack {} not found", self.stack)) {
+        let is_first = text.contains(&format!("stack {} not found", self.stack));
+        if !text.contains(NO_SERVICE) && !is_first {
             return Err(refusal);
         }
         let name = format!("{}_{}", self.stack, request.service);
-        match self.read(request).await {
-            Ok(project) if project.translation.wish.services.contains_key(&name) => self.send(project, request).await,
-            Ok(_) => Err(refusal),
+        let project = match self.read(request).await {
+            Ok(project) => project,
             Err(error) => anyhow::bail!("{refusal}\nIt cannot run from this folder either: {error:#}"),
+        };
+        let Some(service) = project.translation.wish.services.get(&name) else { return Err(refusal) };
+        let needed = Vec::from_iter(service.gates.iter().filter_map(|gate| gate.service.get(self.stack.len() + 1..)));
+        if is_first && !request.no_deps && !needed.is_empty() {
+            Box::pin(self.deploy(&needed)).await?;
         }
+        self.send(project, request).await
+    }
+
+    /// Starts the services that a run needs before the first deploy, as Compose does.
+    async fn deploy(&self, services: &[&str]) -> anyhow::Result<()> {
+        #[derive(clap::Parser)]
+        struct Command {
+            #[command(flatten)]
+            flags: DeployFlags,
+        }
+        to_stderr(&[Line::text(&format!("Deploying {} first, which the command needs.", services.join(", ")))]);
+        let words = (["deploy", "--quiet"].map(String::from).into_iter())
+            .chain(self.choice.arguments())
+            .chain(self.profiles.iter().map(|profile| format!("--profile={profile}")))
+            .chain(services.iter().map(|&name| name.to_owned()));
+        let Command { flags } = clap::Parser::try_parse_from(words)?;
+        anyhow::ensure!(
+            deploy(self.api, &flags).await? == 0,
+            "the command has not run, because that deploy has failed"
+        );
+        Ok(())
     }
 
     pub(super) fn warn_of_unread_files(&self) -> anyhow::Result<()> {
@@ -66,7 +93,7 @@ impl Folder<'_> {
 
     async fn send(&self, mut project: Project, request: &RunRequest) -> anyhow::Result<Bytes> {
         let files = project.translation.files.join(", ");
-        to_stderr(&[Line::text(&format!("Running {} from {files}. Nothing is deployed.", request.service))]);
+        to_stderr(&[Line::text(&format!("Running {} from {files}, without deploying it.", request.service))]);
         project.build(self.api, false, Form::automatic()).await?;
         let body = ProjectRun { project: project.bundle, run: request.clone() };
         self.api.post(&format!("{}/run/project", path(self.stack)), &body).await

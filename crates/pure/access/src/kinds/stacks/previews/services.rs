@@ -95,8 +95,10 @@ fn add_missing_routes(view: &View, preview: PreviewName<'_>, wish: &mut StackWis
             (HTTP_LABEL.to_owned(), format!("https://{}", preview.host())),
             (PORT_LABEL.to_owned(), port.to_string()),
         ]);
-        // The port is a guess, and may speak another protocol. As in production, it only has to listen.
-        spec.labels.entry(skep_model::verdict::CHECK_LABEL.to_owned()).or_insert_with(|| "port".to_owned());
+        // The port is a guess, and may speak another protocol. As in production, any but 80 only has to listen.
+        if port != 80 {
+            spec.labels.entry(skep_model::verdict::CHECK_LABEL.to_owned()).or_insert_with(|| "port".to_owned());
+        }
     }
 }
 
