@@ -129,5 +129,5 @@ fn a_published_port_80_is_held_to_its_page_only_once_that_has_been_served() {
     let after_deploy = "docker exec shop_web.1 rm /tmp/log";
     shell.sh(after_deploy).ok();
     await_checks();
-    has(&deploy(503, 3), &["status 503"]);
+    has(&deploy(500, 3), &["status 500"]);
 }
