@@ -170,21 +170,20 @@ fn a_manager_with_a_full_disk_reports_it_and_the_others_go_on() {
         let fill = lab.data_root(victim).join("fill");
         let fill = fill.to_str().expect("a path");
         lab.on(victim, &["dd", "if=/dev/zero", &format!("of={fill}"), "bs=4k"]).fails("No space left on device");
-        // Writes through the other managers succeed, whoever led before. They are more than the log file has free space
-        // for.
+        // Writes through the other managers succeed, whoever led before. They go on until the log's spare room and the
+        // reserve are used up.
         let label = format!("filled={}", "x".repeat(60_000));
-        for _ in 0..20 {
-            let words = ["node", "update", "--label-add", &label, "self"];
-            eventually(LATER, "a write through another manager", || lab.docker_words(through, &words).code == 0);
-        }
-        // The full manager reports the reason in its log, and to clients whose writes the others do not serve.
-        let log = lab.data_root(victim).parent().expect("the host's folder").join("daemon.log");
-        eventually(LATER, "the full manager says why", || {
-            std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("no space left on device")
-        });
         let hostname = format!("node{victim}");
         let shown = ["node", "inspect", "--format", "{{.ManagerStatus.Reachability}}", &hostname];
-        eventually(LATER, "the full manager is missed", || lab.docker_words(through, &shown).ok() == "unreachable");
+        eventually(LATER * 4, "the full manager is missed", || {
+            for _ in 0..20 {
+                let words = ["node", "update", "--label-add", &label, "self"];
+                eventually(LATER, "a write through another manager", || lab.docker_words(through, &words).code == 0);
+            }
+            lab.docker_words(through, &shown).stdout.trim() == "unreachable"
+        });
+        let log = lab.data_root(victim).parent().expect("the host's folder").join("daemon.log");
+        assert!(std::fs::read_to_string(log).expect("the log").contains("No space left on device"));
         // It works again once there is space.
         lab.on(victim, &["rm", fill]).ok();
         replicas += 1;

@@ -39,8 +39,11 @@ END
 # takes_options COMMAND…: whether further arguments go to the server. A script of the user's would ignore them.
 takes_options() {
     [ "${1##*/}" != docker-entrypoint.sh ] || shift
-    case ${1##*/} in postgres | -*) return 0 ;; esac
-    return 1
+    case ${1##*/} in
+        -*) return 0 ;;
+        postgres) [ "$(head -c 2 "$(command -v "$1")")" != '#!' ] ;;
+        *) return 1 ;;
+    esac
 }
 
 has_primary_data() {
