@@ -78,6 +78,17 @@ fn builds_backups_and_previews_have_a_low_weight_and_are_killed_first() {
 }
 
 #[test]
+fn a_build_is_stopped_before_it_has_filled_the_disk() {
+    let Some(shell) = host(&["--disk", "150M"]) else { return };
+    let project = Project::new(&shell, "shop", BUILT);
+    let fill = "head -c 120000000 /dev/zero >/big; while head -c 200000 /dev/zero >>/big; do sleep 0.03; done";
+    project.write("Dockerfile", &format!("FROM busybox\nRUN {fill}; echo the disk was $((50 + 50))% full\n"));
+    let output = project.deploy(1);
+    has(&output, &["a build is stopped before the services' writes fail"]);
+    assert!(!output.contains("100% full"), "{output}");
+}
+
+#[test]
 fn built_deploys_that_are_larger_than_the_disk_together_all_fit_and_the_oldest_kept_one_starts() {
     const DEPLOYS: u32 = 25;
     const KEPT_REVISIONS: u32 = 10;

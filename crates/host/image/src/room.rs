@@ -7,6 +7,7 @@ use skep_model::size::format_bytes;
 
 use super::cleaner::Cleaner;
 use super::{ImageError, ImageStore, Result};
+use crate::boxed;
 
 impl ImageStore {
     /// Only the first call counts.
@@ -22,6 +23,7 @@ impl ImageStore {
     }
 
     /// Has a clean-up made if the disk is under pressure, or would be with `bytes` more.
+    #[boxed]
     pub async fn make_room(&self, bytes: u64) {
         let space = self.space();
         let is_worth_cleaning = space.to_free(bytes) > 0 && !space.is_smaller_than(bytes);

@@ -3,15 +3,27 @@
 
 use std::borrow::Cow;
 
-use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 use skep_routes::service::Scheme;
+use skep_routes::settings::Side;
 use skep_routes::{header, path};
 
 use crate::body::{Body, Request};
 
 const CONTINUE: &str = "100-continue";
+
+pub(crate) fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version, side: Side) -> bool {
+    let is_grpc = || header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc");
+    match scheme {
+        Scheme::Http => false,
+        Scheme::H2c => !request.headers().contains_key(UPGRADE),
+        Scheme::Https => is_grpc(),
+        Scheme::AsClient if side == Side::Public => is_grpc(),
+        Scheme::ToPeer | Scheme::FromPeer | Scheme::AsClient | Scheme::ToLocalPod => client_version == Version::HTTP_2,
+    }
+}
 
 fn is_hop_by_hop(name: &str) -> bool {
     matches!(

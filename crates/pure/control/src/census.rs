@@ -21,7 +21,7 @@ use skep_model::verdict::SiteCheck;
 use skep_model::workload::{PodEdit, Remains};
 use skep_store::{Format, SlotKey, View};
 
-pub(crate) use self::attempt::{Attempt, has_ended_early, monitor, patience};
+pub(crate) use self::attempt::{Attempt, has_ended_early, longest_start, monitor, patience};
 pub use self::attempt::{has_crashed, has_ended_with_host, start_allowance};
 pub use self::gap::Gap;
 pub(crate) use self::migrations::{is_barred_migration, is_failed_one_shot, is_migration, is_retried};

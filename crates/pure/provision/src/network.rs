@@ -172,8 +172,8 @@ impl Firewall {
         }
     }
 
-    /// Returns a script that removes the rules of [`Self::opening`]. firewalld has no comments, so its rules are known by
-    /// their form. Ports 80 and 443 stay open there, because they may have been before.
+    /// Returns a script that removes the rules of [`Self::opening`]. firewalld has no comments, so its rules are known
+    /// by their form. Ports 80 and 443 stay open there, because they may have been before.
     pub fn closing(self) -> String {
         let (first, last) = replication::PORTS.into_inner();
         let numbers = Vec::from_iter(ports(DATA_PATH_PORT).iter().map(|port| port.parts().0.to_string())).join("|");

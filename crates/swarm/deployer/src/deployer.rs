@@ -281,7 +281,7 @@ impl Deployer {
         let is_building = |view: View| view.get::<GitSource>(stack).is_some_and(|it| !it.status.building.is_empty());
         if self.node.view().is_ok_and(is_building) {
             // Without it, the leader looks after its interval.
-            let _ = crate::follow::ask_to_look(&self.node, stack).await;
+            let _ = crate::git_status::ask_to_look(&self.node, stack).await;
         }
     }
 

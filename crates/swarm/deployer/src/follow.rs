@@ -14,15 +14,14 @@ use skep_model::stack::previews::PreviewRules;
 use skep_model::{ErrorKind, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;
-use skep_store::{Format, Refused, View};
+use skep_store::{Format, View};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::boxed;
 use crate::deployer::{Author, Deployer, Host, Purpose};
 use crate::git::GitError;
+use crate::git_status::update;
 
-/// A status is written again on a newer View if a webhook came in between, up to this many times.
-const MAX_ATTEMPTS: u32 = 3;
 /// Least time between two looks for a newer commit during a build, after a webhook has asked for one.
 const PAUSE_IN_BUILD: Duration = Duration::from_secs(5);
 
@@ -115,13 +114,6 @@ impl Follower {
         });
         self.running.insert(stack.to_owned(), (source.clone(), look));
     }
-}
-
-/// Makes the leader look at a stack's branch now. Any manager can ask. Returns false if the stack follows no branch.
-#[boxed]
-pub async fn ask_to_look(node: &Node, stack: &str) -> Result<bool, NodeError> {
-    let Some(source) = followed(&node.view()?, stack).cloned() else { return Ok(false) };
-    update(node, stack, &source, &|old| GitStatus { is_asked: true, ..old.clone() }).await.map(|()| true)
 }
 
 /// Returns the backoff for the next look.
@@ -286,26 +278,4 @@ fn author(node: &Node, source: &GitSource) -> Result<Author, NodeError> {
         GitIdentity::Token { name, .. } => format!("token {name}"),
     };
     Ok(Author { label, caller: Caller { role, session: None } })
-}
-
-/// Writes the status, unless it stays the same or the stack has another source by now.
-async fn update(
-    node: &Node,
-    stack: &str,
-    source: &GitSource,
-    change: &(dyn Fn(&GitStatus) -> GitStatus + Sync),
-) -> Result<(), NodeError> {
-    let mut attempts = 1;
-    loop {
-        let view = node.view()?;
-        let Some(stored) = view.get::<GitSource>(stack).filter(|stored| stored.spec == source) else { return Ok(()) };
-        let status = change(stored.status);
-        if status == *stored.status {
-            return Ok(());
-        }
-        match node.write_status(view.put(stored.with_status(status))).await {
-            Err(NodeError::Store(Refused::OutOfSequence)) if attempts < MAX_ATTEMPTS => attempts += 1,
-            written => return written,
-        }
-    }
 }

@@ -19,6 +19,7 @@ mod context;
 mod deployer;
 mod follow;
 mod git;
+mod git_status;
 mod image_updates;
 mod variables;
 
@@ -27,5 +28,6 @@ use skep_boxed::boxed;
 
 pub use builds::Messages;
 pub use deployer::{Author, Deployer, Host, Purpose, Ready};
-pub use follow::{ask_to_look, follow_branches};
+pub use follow::follow_branches;
+pub use git_status::ask_to_look;
 pub use image_updates::update_images;

@@ -41,6 +41,7 @@ mod state;
 mod backups;
 mod disk;
 mod disk_report;
+mod disk_reserve;
 mod images;
 mod sandboxes;
 mod sharing;

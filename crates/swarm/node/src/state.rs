@@ -14,7 +14,7 @@ use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::volume::Duty;
 
-use crate::disk::reserve::{Need, Reserve};
+use crate::disk_reserve::{Need, Reserve};
 
 /// `swarm/state.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Tests of a laptop and its servers: setup, login, upkeep, slow links, other kinds of hosts, and the takeover of Docker.
+//! Tests of a laptop and its servers: setup, login, upkeep, slow links, other kinds of hosts, and takeovers.
 
 mod bare;
 mod kinds;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use serde_json::Value;
+use skep_api::node::Node;
 use skep_api::service::Service;
 use skep_api::upkeep::{UpgradeHost, UpgradePlan};
 use skep_model::backup::policy::PROMOTE_LABEL;
@@ -17,17 +18,18 @@ use tokio::io::empty;
 use super::fleet::say;
 use super::host::probe;
 use super::ssh::Ssh;
-use crate::api::Api;
+use crate::api::{Api, escaped};
+use crate::complete;
 use crate::consent::{self, Consent};
 use crate::context::Daemon;
 use crate::known_swarms::KnownSwarm;
 use crate::time::seconds;
-use crate::{complete, node};
 
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 /// Time limit of one question to a host that may be down.
 const ANSWER_TIME: Duration = Duration::from_secs(40);
-/// Time for which the swarm must stay well before the next host goes down. The leader may not have noticed the last yet.
+/// Time for which the swarm must stay well before the next host goes down. The leader may not have noticed the last
+/// reboot yet.
 const WELL_TIME: Duration = Duration::from_secs(5);
 const READ_BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 
@@ -121,7 +123,7 @@ impl Reboot {
     ) -> anyhow::Result<Vec<Server>> {
         let mut chosen = Vec::new();
         for reference in &self.nodes {
-            chosen.push(node::inspect(api, reference).await?.id);
+            chosen.push(api.get::<Node>(&format!("/nodes/{}", escaped(reference))).await?.id);
         }
         nodes.retain(|node| chosen.is_empty() || chosen.contains(&node.id));
         let mut urls = Vec::new();

@@ -12,7 +12,7 @@ use skep_engine::container::{MountRecord, StdStream, TaskFile};
 use skep_engine::{BuildStep, StepEnd, Workspace};
 use skep_image::Lease;
 use skep_model::container::{DeviceRequest, StringOrList};
-use skep_model::disk::Mark;
+use skep_model::disk::{Mark, Space};
 use skep_model::node::BUILDER_LABEL;
 use skep_model::secret::SecretBytes;
 use tokio_util::sync::CancellationToken;
@@ -60,9 +60,9 @@ impl Job {
         let (engine, has_own_limit) = (self.host.engine.clone(), setup.step.host_config.memory > 0);
         let task = task.clone();
         let cancel = CancellationToken::new();
-        let _kills_when_dropped = cancel.clone().drop_guard();
+        let kills_when_dropped = cancel.clone().drop_guard();
         // A task of its own cleans up after the process, also if the build is cancelled.
-        let running = tokio::spawn(async move {
+        let mut running = tokio::spawn(async move {
             let output = |stream, data: &[u8]| task.output(data, stream == StdStream::Stderr);
             let code = engine.run_step(&root, setup.step, &output, &cancel).await;
             drop(setup.held);
@@ -70,7 +70,18 @@ impl Job {
         });
         let command = run.command.join(" ");
         let failed = format!("process {command:?} did not complete successfully");
-        match running.await.map_err(std::io::Error::other)? {
+        let ended = tokio::select! {
+            ended = &mut running => ended,
+            space = self.disk_runs_out() => {
+                drop(kills_when_dropped);
+                let _ = running.await;
+                return Err(invalid(failed).hint(&format!(
+                    "no space left on device ({space}): a build is stopped before the services' writes fail. \
+                     `skep node df` shows what can go"
+                )));
+            }
+        };
+        match ended.map_err(std::io::Error::other)? {
             // A script may ignore the end of a process, and its result would then stay in the cache.
             (_, Ok(StepEnd { was_out_of_memory: true, .. })) if !has_own_limit => Err(invalid(format!(
                 "{failed}: the host ran out of memory, and a build is killed before the services. \
@@ -89,6 +100,21 @@ impl Job {
                 Err(BuildError { exit: Some((command, code)), ..error })
             }
             (_, Err(error)) => Err(BuildError::from(error).context(failed)),
+        }
+    }
+
+    /// Returns when the disk is down to its reserve, and has less room than when the step began.
+    async fn disk_runs_out(&self) -> Space {
+        const PERIOD: std::time::Duration = std::time::Duration::from_millis(50);
+        /// A step that writes less may run on a disk that is full already.
+        const HARMLESS_BYTES: u64 = 1 << 20;
+        let at_first = self.images().space();
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let space = self.images().space();
+            if space.falls_below(Mark::Reserve, 0) && space.free + HARMLESS_BYTES < at_first.free {
+                return space;
+            }
         }
     }
 

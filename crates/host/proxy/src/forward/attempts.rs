@@ -7,17 +7,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::header::{CONTENT_TYPE, HOST, UPGRADE};
+use http::header::HOST;
 use http::{StatusCode, Version};
 use skep_routes::header;
 use skep_routes::service::Scheme;
-use skep_routes::settings::Side;
 use tokio::time::{sleep, timeout};
 
 use super::metered::Metered;
 use super::other_release;
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::Exchange;
+use crate::head::speaks_http2;
 use crate::pod_calls;
 use crate::upstream::backend::Backend;
 use crate::upstream::balancer::{Balancer, HOLD};
@@ -205,15 +205,4 @@ async fn back_off(exchange: &Exchange<'_>) -> bool {
     let Some(retry) = exchange.retry.filter(|retry| exchange.failures < retry.attempts) else { return false };
     sleep(retry.interval + retry.interval / retry.attempts * exchange.failures).await;
     true
-}
-
-pub(super) fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version, side: Side) -> bool {
-    let is_grpc = || header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc");
-    match scheme {
-        Scheme::Http => false,
-        Scheme::H2c => !request.headers().contains_key(UPGRADE),
-        Scheme::Https => is_grpc(),
-        Scheme::AsClient if side == Side::Public => is_grpc(),
-        Scheme::ToPeer | Scheme::FromPeer | Scheme::AsClient | Scheme::ToLocalPod => client_version == Version::HTTP_2,
-    }
 }

@@ -7,9 +7,9 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, StatusCode, Version};
 use skep_routes::header;
 
-use super::attempts::speaks_http2;
 use crate::body::{Body, Request, Response};
 use crate::exchange::Client;
+use crate::head::speaks_http2;
 use crate::pod_calls;
 use crate::table::Table;
 use crate::upstream::backend::Backend;
@@ -20,11 +20,17 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Whether the response says that the file does not exist. A single-page application sends its page in that case.
 pub(super) fn is_missing<B>(request: &Request, response: &http::Response<B>) -> bool {
-    let is_code = || [".js", ".mjs", ".css"].iter().any(|ending| request.uri().path().ends_with(ending));
-    let is_page = || header::text(response.headers(), CONTENT_TYPE).starts_with("text/html");
     matches!(*request.method(), Method::GET | Method::HEAD)
         && (response.status() == StatusCode::NOT_FOUND
-            || (response.status() == StatusCode::OK && is_code() && is_page()))
+            || (response.status() == StatusCode::OK && is_for_code(request) && is_page(response)))
+}
+
+fn is_for_code(request: &Request) -> bool {
+    [".js", ".mjs", ".css"].iter().any(|ending| request.uri().path().ends_with(ending))
+}
+
+fn is_page<B>(response: &http::Response<B>) -> bool {
+    header::text(response.headers(), CONTENT_TYPE).starts_with("text/html")
 }
 
 /// Returns the backend's response if that has the file.
@@ -42,7 +48,7 @@ pub(super) async fn ask(
     if replaces_host {
         header::set(request.headers_mut(), HOST, backend.host_header());
     }
-    let asked = super::copy(&request)?;
+    let wants_code = is_for_code(&request);
     crate::head::convert(&mut request, is_http2, backend.server.scheme);
     let answer = async {
         let tls = client.live.load().tls.clone();
@@ -56,5 +62,5 @@ pub(super) async fn ask(
     };
     let response = tokio::time::timeout(PATIENCE, answer).await.ok()??;
     let has_file = response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED;
-    (has_file && !is_missing(&asked, &response)).then(|| response.map(Body::Incoming))
+    (has_file && !(wants_code && is_page(&response))).then(|| response.map(Body::Incoming))
 }

@@ -43,6 +43,11 @@ pub(crate) fn patience(spec: &ServiceSpec) -> Duration {
     update_deadline(&spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE)
 }
 
+/// An update gives a task up at its deadline, too, and knows no cause. So every other wait ends before that.
+pub(crate) fn longest_start(service: &Service) -> Duration {
+    patience(&service.spec).mul_f64(0.8)
+}
+
 /// Time for which a new task must run before it counts as a success.
 pub(crate) fn monitor(spec: &ServiceSpec) -> Duration {
     spec.update.and_then(|update| update.monitor).unwrap_or(DEFAULT_UPDATE_MONITOR)

@@ -12,8 +12,7 @@ use skep_model::volume::database::Database;
 use skep_store::{Format, View};
 
 use super::Sites;
-use super::comeback::longest_start;
-use crate::census::{is_visited, start_allowance};
+use crate::census::{is_visited, longest_start, start_allowance};
 use crate::stacks::{SILENT_START, has_good_revision, stack_of};
 
 pub(super) struct ExpectedPorts {

@@ -1,7 +1,5 @@
 //! The one answer to whether a service is back, for the commands that wait outside a deploy.
 
-use std::time::Duration;
-
 use skep_model::Timestamp;
 use skep_model::overview::StartProof;
 use skep_model::service::Service;
@@ -11,17 +9,12 @@ use skep_store::View;
 
 use super::Sites;
 use super::backends::is_backend;
-use crate::census::patience;
+use crate::census::longest_start;
 use crate::stacks::{is_healthy, is_rolling_out};
 
 /// The time at which the newest task that runs was made. It tells one start from another.
 pub(super) fn last_start(view: &View, service: &Service) -> Option<Timestamp> {
     view.tasks_of_service(&service.id).filter(|task| view.is_up(task)).map(|task| task.meta.created_at).max()
-}
-
-/// An update gives a task up at its deadline, too, and knows no cause. So every other wait ends before that.
-pub(super) fn longest_start(service: &Service) -> Duration {
-    patience(&service.spec).mul_f64(0.8)
 }
 
 /// Whether a task waits for its health check, and follows no task that has failed.

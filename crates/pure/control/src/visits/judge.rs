@@ -15,11 +15,11 @@ use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_routes::previews::PORT_LABEL;
 use skep_store::{Format, View};
 
-use super::comeback::{last_start, longest_start};
+use super::comeback::last_start;
 use super::sight::{FIRST_EPHEMERAL_PORT, PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
 use super::sites::Site;
 use super::traffic::{Versions, Window};
-use crate::census::{Census, start_allowance};
+use crate::census::{Census, longest_start, start_allowance};
 use crate::explain::probes::{Target, unreachable};
 use crate::explain::ways;
 use crate::explain::words::{hosts, names};

@@ -47,8 +47,8 @@ use super::pods::{self, Pods};
 use super::records::{self, exit_of, facts_of, health_of};
 use super::{plan_journal, shipped, task_logs};
 use crate::config::NodeConfig;
-use crate::disk::reserve::{Need, Reserve};
 use crate::disk_report::DiskReport;
+use crate::disk_reserve::{Need, Reserve};
 use crate::hostname::Hostname;
 use crate::proxy::{HostProxy, containers};
 
@@ -459,6 +459,8 @@ impl Executor for EngineExecutor {
         if let Ok(record) = self.engine.inspect(container_id) {
             self.check_volumes(&record.host_config.mounts)?;
         }
+        // Another writer may have taken the room that was freed for the container's creation.
+        Reserve::of(&self.engine.config().data_root).release(Need::Task);
         match self.engine.start(container_id).await {
             // moby's prefix to the engine's error.
             Err(error) if error.kind() != ErrorKind::NotModified => {

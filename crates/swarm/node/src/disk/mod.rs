@@ -6,7 +6,6 @@
 mod clean;
 mod demand;
 mod pace;
-pub(crate) mod reserve;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -17,8 +16,8 @@ use skep_image::Cleaner;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use self::reserve::{Need, Reserve};
 use crate::disk_report::DiskReport;
+use crate::disk_reserve::{Need, Reserve};
 use crate::sandboxes::CurrentMember;
 
 /// Room that a daemon needs to start, with its Raft log.

@@ -50,7 +50,7 @@ impl Reserve {
     }
 
     /// Makes the file whole again, if the disk has room for it.
-    pub(super) fn fill(&self, space: Space) {
+    pub(crate) fn fill(&self, space: Space) {
         let wanted = full_size(space.size);
         if wanted == 0 || space.free > AMPLE_BYTES || space.falls_below(Mark::Recovered, wanted) {
             return;
