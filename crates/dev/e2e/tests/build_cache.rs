@@ -145,7 +145,7 @@ fn the_cache_keeps_to_a_tenth_of_the_disk_and_a_full_disk_fails_only_the_build()
         context.on_busybox(&steps, "")
     };
     let stamp = |name| (build(name, 25).ok(), context.run("cat /stamp")).1;
-    build("huge", 500).fails("code: 1");
+    build("huge", 500).fails("no space left on device");
     let (old, new) = (stamp("old"), stamp("new"));
     eventually(LATER, "the cache is trimmed", || cache_bytes(&lab) < 40 << 20);
     assert_eq!(stamp("new"), new);
@@ -174,7 +174,9 @@ fn a_failed_build_has_freed_its_space_when_the_client_sees_the_error() {
         ];
         context.on_busybox(&stages.join("\n"), "").fails("code: 3");
         assert_eq!(left(), 0, "the stage beside it, {:?}", context.protocol);
-        context.on_busybox("RUN --mount=type=cache,target=/c cat /dev/zero >/c/huge", "").fails("code: 1");
+        context
+            .on_busybox("RUN --mount=type=cache,target=/c cat /dev/zero >/c/huge", "")
+            .fails("no space left on device");
         assert!(cache_bytes(&lab) < 40 << 20, "the cache mount, {:?}", context.protocol);
         context.shell("yes | head -c 500M >huge");
         context.on_busybox("COPY huge /", "").fails("space left on device");
