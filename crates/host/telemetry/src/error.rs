@@ -9,7 +9,7 @@ pub enum Error {
     /// The request could not be sent, or its response could not be read.
     #[error("{}", with_advice(sentence(.0)))]
     Http(reqwest::Error),
-    /// `reason` has the members `error` and `error_description` of the response, if it has them.
+    /// `reason` is the one that the response gives.
     #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.400})")))]
     Refused { status: StatusCode, reason: Option<String> },
     #[error("cannot set up TLS: {0}")]
@@ -22,6 +22,9 @@ pub enum Error {
     Mail(#[from] lettre::error::Error),
     #[error("{}", with_advice(sentence(.0)))]
     Smtp(#[from] lettre::transport::smtp::Error),
+    /// The text says what has happened, and what to try.
+    #[error("{0}")]
+    MailServerUnreachable(String),
     #[error("gRPC is not supported; use http/json and the collector's port 4318")]
     Grpc,
     #[error("cannot read the collector's certificate {path}: {error}")]

@@ -42,12 +42,13 @@ impl LastingClient {
     }
 }
 
-/// Sends a request and returns the body of a successful response: its JSON, or null if it is not JSON. Only a GET
-/// is repeated after a temporary failure.
+/// Sends a request and returns the body of a successful response: its JSON, or else its text. Only a GET is
+/// repeated after a temporary failure.
 #[boxed]
 pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
     let (client, request) = request.build_split();
     let request = request?;
+    let path = request.url().path().to_owned();
     let mut response = match *request.method() {
         Method::GET => skep_outbound::retry::send(RequestBuilder::from_parts(client, request)).await?,
         _ => client.execute(request).await?,
@@ -58,14 +59,40 @@ pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
     {
         body.extend(chunk);
     }
-    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let answer = serde_json::from_slice(&body).unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&body).trim()));
     if response.status().is_success() {
         return Ok(answer);
     }
-    let parts: Vec<_> = ["error", "error_description", "description", "message"]
-        .iter()
-        .filter_map(|name| answer[name].as_str())
-        .collect();
-    let reason = (!parts.is_empty()).then(|| skep_model::text::plain(&parts.join(": ")));
-    Err(Error::Refused { status: response.status(), reason })
+    Err(Error::Refused { status: response.status(), reason: reason_in(&answer, &path) })
+}
+
+/// Slack refuses in plain text, and Teams with an object below `error`. The request's path is removed, because that of
+/// a webhook is a secret.
+fn reason_in(answer: &Value, path: &str) -> Option<String> {
+    let members = ["/error", "/error/code", "/error/message", "/error_description", "/description", "/message"];
+    let members = members.iter().filter_map(|member| answer.pointer(member)?.as_str());
+    let text = answer.as_str().filter(|text| !text.starts_with('<'));
+    let reason = skep_model::text::plain(&Vec::from_iter(text.into_iter().chain(members)).join(": "));
+    (!reason.is_empty()).then(|| if path == "/" { reason } else { reason.replace(path, "/…") })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_has_the_receivers_reason_without_markup_or_the_secret_path() {
+        for (answer, reason) in [
+            (json!("channel_is_archived"), Some("channel_is_archived")),
+            (json!({"error": {"code": "Off", "message": "The flow is off."}}), Some("Off: The flow is off.")),
+            (json!({"error": "invalid_grant"}), Some("invalid_grant")),
+            (json!("Cannot POST /hooks/secret"), Some("Cannot POST /…")),
+            (json!("<html>Bad gateway</html>"), None),
+            (json!(""), None),
+        ] {
+            assert_eq!(reason_in(&answer, "/hooks/secret").as_deref(), reason);
+        }
+    }
 }

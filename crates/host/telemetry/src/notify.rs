@@ -2,6 +2,7 @@
 
 mod chats;
 mod mail;
+mod smtp;
 
 use std::collections::BTreeMap;
 
@@ -127,5 +128,10 @@ impl Channel {
 #[boxed]
 pub async fn heartbeat(settings: &Settings) -> Result<(), Error> {
     let client = http::client(settings.text(settings::TRUSTED_CA))?;
-    http::send(client.get(settings.text(settings::ALERTS_HEARTBEAT))).await.map(drop)
+    let answer = http::send(client.get(settings.text(settings::ALERTS_HEARTBEAT))).await?;
+    // Healthchecks answers "OK", and adds a reason if it has ignored the call.
+    match answer.as_str().filter(|text| text.starts_with("OK (")) {
+        Some(text) => Err(Error::Refused { status: reqwest::StatusCode::OK, reason: Some(plain(text)) }),
+        None => Ok(()),
+    }
 }

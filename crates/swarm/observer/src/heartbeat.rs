@@ -12,6 +12,8 @@ use skep_store::View;
 const LOOP: LoopSpec =
     LoopSpec { is_concerned: |event| event.is_about::<Settings>(), ..LoopSpec::outward("heartbeat") };
 const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
+/// Pause after two failures in a row. Healthchecks asks for at most five calls a minute.
+const RETRY_PAUSE: Duration = Duration::from_secs(20);
 
 /// Never returns.
 #[boxed]
@@ -23,6 +25,7 @@ pub async fn send_heartbeats(node: Node) {
 struct Heartbeat {
     url: String,
     sent_at: Timestamp,
+    failures: u32,
 }
 
 #[boxed]
@@ -34,15 +37,24 @@ impl LeaderLoop for Heartbeat {
             return Ok(None);
         }
         let period = settings.duration(ALERTS_HEARTBEAT_EVERY).max(SHORTEST_PERIOD);
-        if url != self.url || !(self.sent_at..self.sent_at.plus(period)).contains(&now()) {
-            let begun = now();
+        if url != self.url {
+            *self = Self { url: url.to_owned(), ..Self::default() };
+        }
+        let pause = match self.failures {
+            0 => period,
+            1 => Duration::ZERO,
+            _ => period.min(RETRY_PAUSE),
+        };
+        if !(self.sent_at..self.sent_at.plus(pause)).contains(&now()) {
+            self.sent_at = now();
+            let has_arrived = skep_telemetry::notify::heartbeat(&settings).await.is_ok();
+            self.failures = if has_arrived { 0 } else { self.failures.saturating_add(1) };
+        }
+        if self.failures > 0 {
             // Every role reads a loop's error, and the client's may quote the secret URL.
-            skep_telemetry::notify::heartbeat(&settings).await.map_err(|_| {
-                NodeError::Unreachable(
-                    "the URL of alerts.heartbeat does not take its call, and `skep alert test` shows why".to_owned(),
-                )
-            })?;
-            *self = Self { url: url.to_owned(), sent_at: begun };
+            return Err(NodeError::Unreachable(
+                "the URL of alerts.heartbeat does not take its call, and `skep alert test` shows why".to_owned(),
+            ));
         }
         Ok(Some(self.sent_at.plus(period)))
     }

@@ -1,17 +1,15 @@
-//! Sends an alert by SMTP.
+//! Writes an alert as a mail, and sends it to each recipient.
 
 use std::fmt::Display;
 use std::str::FromStr;
 
 use lettre::address::Envelope;
 use lettre::message::Mailboxes;
-use lettre::message::header::ContentType;
-use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
-use lettre::{SmtpTransport, Transport};
+use lettre::message::header::{ContentType, MIME_VERSION_1_0};
 use skep_model::settings::{self, Setting, Settings};
 
-use crate::{Error, http};
+use super::smtp::Server;
+use crate::Error;
 
 fn parse<T: FromStr<Err: Display>>(settings: &Settings, setting: &'static Setting) -> Result<T, Error> {
     let invalid = |error: T::Err| Error::InvalidSetting { key: setting.key, reason: error.to_string() };
@@ -32,27 +30,28 @@ pub(super) fn send(settings: &Settings, hostname: &str, subject: String, text: S
     let id = format!("<{:032x}@{own_name}>", rand::random::<u128>());
     let head = lettre::Message::builder().from(sender).subject(subject).message_id(Some(id));
     let head = recipients.into_iter().fold(head, |head, recipient| head.to(recipient));
-    let mail = head.header(ContentType::TEXT_PLAIN).body(text)?;
+    let mail = head.header(MIME_VERSION_1_0).header(ContentType::TEXT_PLAIN).body(text)?;
 
-    let transport = transport(settings, &url, own_name)?;
-    let Err(refusal) = transport.send(&mail) else { return Ok(()) };
+    let server = Server::new(settings, url, own_name)?;
+    let Err(refusal) = server.send(mail.envelope(), &mail.formatted()) else { return Ok(()) };
     if mail.envelope().to().len() == 1 || !may_concern_one_recipient(&refusal) {
-        return Err(refusal.into());
+        return Err(refusal);
     }
     // The library ends the transaction at the first refused recipient, so each now gets one of its own.
     let mut is_delivered = false;
     for recipient in mail.envelope().to() {
         let envelope = Envelope::new(mail.envelope().from().cloned(), vec![recipient.clone()])?;
-        match transport.send_raw(&envelope, &mail.formatted()) {
-            Ok(_) => is_delivered = true,
+        match server.send(&envelope, &mail.formatted()) {
+            Ok(()) => is_delivered = true,
             Err(error) => tracing::warn!(%recipient, %error, "the mail server refused an alert for one recipient"),
         }
     }
-    if is_delivered { Ok(()) } else { Err(refusal.into()) }
+    if is_delivered { Ok(()) } else { Err(refusal) }
 }
 
 /// Whether RCPT can get this reply. Others are not repeated: wrong passwords in a row would lock the account.
-fn may_concern_one_recipient(error: &lettre::transport::smtp::Error) -> bool {
+fn may_concern_one_recipient(error: &Error) -> bool {
+    let Error::Smtp(error) = error else { return false };
     error.status().is_some_and(|code| matches!(u16::from(code), 450..=453 | 501 | 504 | 550..=556))
 }
 
@@ -64,20 +63,6 @@ fn qualified(hostname: &str, sender_domain: &str) -> String {
         name if name.contains('.') => name.to_owned(),
         name => format!("{name}.{sender_domain}"),
     }
-}
-
-fn transport(settings: &Settings, url: &reqwest::Url, own_name: String) -> Result<SmtpTransport, Error> {
-    let roots = skep_outbound::tls::authorities(settings.text(settings::TRUSTED_CA))
-        .flat_map(|der| Certificate::from_der(der.to_vec()));
-    let tls = TlsParameters::builder(url.host_str().unwrap_or_default().to_owned());
-    let tls = roots.fold(tls, |tls, root| tls.add_root_certificate(root)).build()?;
-    let tls = match url.scheme() {
-        "smtps" => Tls::Wrapper(tls),
-        _ if url.password().is_some() || url.query() == Some("tls=required") => Tls::Required(tls),
-        _ => Tls::None,
-    };
-    let builder = SmtpTransport::from_url(url.as_str())?.hello_name(ClientId::Domain(own_name));
-    Ok(builder.tls(tls).timeout(Some(http::TIMEOUT)).build())
 }
 
 #[cfg(test)]
@@ -125,6 +110,7 @@ mod tests {
         {
             let lines = deliver(hostname, path, "ada@corp.test").unwrap();
             assert_eq!(lines[0], format!("EHLO {name}"));
+            assert!(lines.iter().any(|line| line == "MIME-Version: 1.0"));
             assert!(lines.iter().any(|line| line.starts_with("Message-ID: <") && line.ends_with(&format!("@{name}>"))));
         }
     }
