@@ -17,7 +17,10 @@ pub(crate) fn start(state: &ServerState) {
         );
     });
     tokio::spawn(
-        state.stop().clone().run_until_cancelled_owned(skep_observer::visit_sites(state.node().clone(), calls(state))),
+        state
+            .stop()
+            .clone()
+            .run_until_cancelled_owned(skep_observer::visit_sites(state.observer().clone(), calls(state))),
     );
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::send_heartbeats(state.node().clone())));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::keep_run_output(state.node().clone())));
@@ -29,8 +32,8 @@ pub(crate) fn start(state: &ServerState) {
     );
     let probing = state.clone();
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(async move {
-        let probe = || doctor::probe_tunnel_port(probing.clone()).boxed();
-        skep_observer::watch_tunnel_port(probing.observer(), &probe).await;
+        let probe = || doctor::probe_routinely(probing.clone()).boxed();
+        skep_observer::test_way_in(probing.observer(), &probe).await;
     }));
     let alerting = state.clone();
     tokio::spawn(

@@ -66,7 +66,7 @@ struct Inner {
     execs: Mutex<VecDeque<(String, NodeId)>>,
     /// Execs that operators made, oldest first.
     exec_owners: Mutex<VecDeque<(String, Caller)>>,
-    observer: Observer,
+    observer: Arc<Observer>,
     deployer: Arc<Deployer>,
     /// The open port of the Kubernetes API, or why it is not open. `None` while it should not be.
     kubernetes_port: watch::Sender<Option<Result<u16, String>>>,
@@ -79,7 +79,7 @@ struct Inner {
 impl ServerState {
     pub fn new(node: Node, builder: Builder, installer: Arc<Installer>, about: About) -> Self {
         let engine = node.engine().clone();
-        let observer = Observer::new(node.clone(), about.data_root.clone(), about.started_at);
+        let observer = Arc::new(Observer::new(node.clone(), about.data_root.clone(), about.started_at));
         let deployer = Arc::new(Deployer::new(node.clone(), &about.data_root));
         Self {
             inner: Arc::new(Inner {
@@ -123,7 +123,7 @@ impl ServerState {
         &self.inner.exec_owners
     }
 
-    pub(crate) fn observer(&self) -> &Observer {
+    pub(crate) fn observer(&self) -> &Arc<Observer> {
         &self.inner.observer
     }
 

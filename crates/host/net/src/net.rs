@@ -301,6 +301,11 @@ impl Net {
         self.host.dataplane.paths().unwrap_or_default()
     }
 
+    /// Returns the number of containers' look-ups of outside names so far, and of those that have failed.
+    pub fn lookups(&self) -> (u64, u64) {
+        self.host.forwarder.counts()
+    }
+
     /// Sets the swarm's `--listen-addr`. Behind NAT, overlays use it in place of the advertised address.
     pub fn set_listen_address(&self, address: IpAddr) {
         let address = if let IpAddr::V4(address) = address { Some(address) } else { None };
@@ -351,7 +356,11 @@ impl Net {
         let hosts = request.hosts.clone();
         let advertised = hosts.get(usize::from(request.own)).copied();
         let own = blocking(move || advertised.map(|advertised| local_address.of(advertised, &hosts))).await;
+        let is_routine = request.is_routine;
         let tried = crate::probe::run(self.host.namespace.clone(), self.hosts_network(), own, scratch, request);
+        if is_routine {
+            return tried.await;
+        }
         let (report, amiss) = tokio::join!(tried, self.examine(other));
         let net = self.clone();
         ProbeReport { amiss, paths: blocking(move || net.paths()).await, ..report }

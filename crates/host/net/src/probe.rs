@@ -64,7 +64,11 @@ pub(crate) async fn run(
     let listened = blocking(move || listen(&asked, begun));
     let asked = request.clone();
     let sent = blocking(move || own.map_or(Ok(()), |own| send(&asked, own, begun)));
+    let is_routine = request.is_routine;
     let looked = blocking(move || {
+        if is_routine {
+            return (None, BTreeSet::from_iter(lacks_tap()));
+        }
         let link = own.and_then(|own| underlay(&host, own).ok().flatten());
         (link, lacks(&scratch))
     });
@@ -246,6 +250,10 @@ pub(crate) fn missing_names(scratch: &Path, without: &DisabledFeatures) -> BTree
     missing
 }
 
+fn lacks_tap() -> Option<Feature> {
+    std::fs::File::open("/dev/net/tun").is_err().then_some(Feature::Tap)
+}
+
 /// Tries the features in a temporary namespace.
 fn lacks(scratch: &Path) -> BTreeSet<Feature> {
     let mut lacks = BTreeSet::new();
@@ -253,9 +261,7 @@ fn lacks(scratch: &Path) -> BTreeSet<Feature> {
     if !filesystems.lines().any(|line| line.trim_start_matches("nodev").trim() == "overlay") {
         lacks.insert(Feature::Overlayfs);
     }
-    if std::fs::File::open("/dev/net/tun").is_err() {
-        lacks.insert(Feature::Tap);
-    }
+    lacks.extend(lacks_tap());
     let Ok(namespace) = Namespace::create(scratch) else { return lacks };
     let _ = Namespace::delete(scratch);
     let vxlan = Vxlan { name: "vx-probe", vni: 1, port: 4789, local: None, mtu: 1450, proxy: true, namespace: None };
@@ -326,6 +332,7 @@ mod tests {
             tcp: vec![(1, "127.0.0.2:2377".parse().unwrap())],
             udp: vec![4789, 4790],
             sizes: vec![1500],
+            is_routine: false,
         };
         let report = run_there(request.clone()).await;
         assert_eq!(report.heard, [(0, 4789, 100), (0, 4789, 1500), (0, 4790, 100)].into());

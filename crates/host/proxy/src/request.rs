@@ -14,6 +14,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
+use skep_model::signals::{MARK_PATH, host_mark};
 use skep_os::{locked, unread};
 use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::rule::Subject;
@@ -52,12 +53,13 @@ pub(crate) async fn serve(
     exchange.describe(&mut head.headers, &entry.listen);
     let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
     let is_dashboard = config.dashboard.is_some() && is_for_dashboard(&exchange, &head);
-    let routed = route(&exchange, entry, &head).filter(|_| !is_dashboard);
+    let is_leaders_check = client.side == Side::Public && head.uri.path() == MARK_PATH;
+    let routed = route(&exchange, entry, &head).filter(|_| !is_dashboard && !is_leaders_check);
     let evades_guard = routed.as_ref().is_some_and(|routed| routed.evades_guard);
     let is_valid = is_valid && !evades_guard;
     let router = routed.filter(|_| is_valid).map(|routed| routed.router);
     // The dashboard has its audit log, and its URLs may have a part of the session.
-    if !is_dashboard {
+    if !is_dashboard && !is_leaders_check {
         record.routed(&exchange, &head, router);
     }
 
@@ -67,6 +69,10 @@ pub(crate) async fn serve(
             false => body::status(StatusCode::BAD_REQUEST),
         };
         header::set(response.headers_mut(), CONNECTION, "close");
+        response
+    } else if is_leaders_check {
+        let mut response = body::answer(StatusCode::OK, host_mark(&table.plan.hostname));
+        header::set(response.headers_mut(), http::header::CACHE_CONTROL, "no-store");
         response
     } else if head.uri.path().starts_with(CHALLENGE_PATH)
         && let Some(answer) = Box::pin(table::challenge(&client.live, head.uri.path())).await

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use skep_model::signals::{Fill, HostSaturation, Pressure};
 use skep_model::usage::Usage;
 use skep_os::file::text_or_empty;
 
@@ -46,6 +47,33 @@ impl Space {
 
     pub fn used(&self) -> u64 {
         self.size.saturating_sub(self.free)
+    }
+}
+
+/// Reads how near the host is to the limits of its kernel and of the file system at `path`. The look-ups are left at 0.
+pub fn saturation(path: &Path) -> HostSaturation {
+    let numbers = |name: &str| {
+        let text = text_or_empty(format!("/proc/{name}"));
+        Vec::from_iter(text.split(['/', ' ', '\t', '\n']).map(|word| word.parse::<u64>().unwrap_or(0)))
+    };
+    let number = |name: &str, position: usize| numbers(name).get(position).copied().unwrap_or(0);
+    let disk = rustix::fs::statvfs(path).ok();
+    let inodes = disk.as_ref().map(|it| Fill { used: it.f_files.saturating_sub(it.f_ffree), limit: it.f_files });
+    HostSaturation {
+        inodes: inodes.unwrap_or_default(),
+        is_read_only: disk.is_some_and(|disk| disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY)),
+        open_files: Fill { used: number("sys/fs/file-nr", 0), limit: number("sys/fs/file-max", 0) },
+        processes: Fill {
+            // After three load averages, the file has `RUNNING/ALL`.
+            used: number("loadavg", 4),
+            limit: number("sys/kernel/pid_max", 0).min(number("sys/kernel/threads-max", 0)),
+        },
+        tracked_connections: Fill {
+            used: number("sys/net/netfilter/nf_conntrack_count", 0),
+            limit: number("sys/net/netfilter/nf_conntrack_max", 0),
+        },
+        pressure: Pressure::parse(|resource| text_or_empty(format!("/proc/pressure/{resource}"))),
+        ..HostSaturation::default()
     }
 }
 

@@ -1,9 +1,10 @@
-//! Reads the host's counters, and sends alerts and OpenTelemetry to other systems.
+//! Reads the host's counters, checks the swarm's domains, and sends alerts and OpenTelemetry to other systems.
 //!
-//! Must not know containers or swarms. The modules are independent; all requests use [`http`].
+//! Must not know containers or swarms. The modules are independent.
 
 #![forbid(unsafe_code)]
 
+pub mod domain;
 pub mod host;
 pub mod http;
 pub mod notify;

@@ -4,6 +4,7 @@
 //! about it. Sends none itself.
 
 mod paths;
+pub mod routine;
 #[cfg(test)]
 mod tests;
 
@@ -76,6 +77,7 @@ pub fn requests(view: &View, token: u64) -> Vec<(ProbedHost, ProbeRequest)> {
         tcp: tcp(own),
         udp: needs.udp.clone(),
         sizes: sizes.iter().copied().collect(),
+        is_routine: false,
     };
     asked.iter().cloned().enumerate().map(|(own, host)| (host, request(own))).collect()
 }

@@ -23,6 +23,8 @@ pub struct ProbeRequest {
     pub udp: Vec<u16>,
     /// Packet sizes to send to the first of these ports, with fragmentation forbidden.
     pub sizes: Vec<u16>,
+    /// True for the leader's regular test, which leaves out the costly look at the kernel and the firewall.
+    pub is_routine: bool,
 }
 
 /// Results of the checks, as one host sees them.
@@ -128,6 +130,17 @@ pub struct Exposure {
     pub check: String,
     /// The service, account or token; `swarm` for the whole.
     pub subject: String,
+    pub says: String,
+    pub advice: String,
+}
+
+/// One check of a host by `skep doctor`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HostCheck {
+    pub check: String,
+    /// `ok`, `warning` or `fails`.
+    pub state: String,
     pub says: String,
     pub advice: String,
 }

@@ -77,6 +77,7 @@ pub mod quota;
 pub mod resource;
 pub mod route_set;
 pub mod settings;
+pub mod signals;
 mod snapshot;
 pub mod timeline;
 pub mod usage;

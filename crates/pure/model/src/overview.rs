@@ -198,6 +198,8 @@ pub struct TrafficRow {
     pub route: String,
     /// Per second, between the last two samples.
     pub rates: RequestCounts,
+    /// Per second, in the last ten minutes.
+    pub recent: RequestCounts,
 }
 
 impl Overview {

@@ -169,6 +169,14 @@ impl ServiceSpec {
         stack.and_then(|stack| self.name.strip_prefix(stack)?.strip_prefix('_')).unwrap_or(&self.name)
     }
 
+    /// Returns the command that prints the service's output, in any folder.
+    pub fn logs_command(&self) -> String {
+        match self.labels.get(STACK_LABEL) {
+            Some(stack) => format!("skep logs -p {stack} {}", self.short_name()),
+            None => format!("docker service logs {}", self.name),
+        }
+    }
+
     /// Makes the service's tasks pods, unless they are.
     pub fn pod_mut(&mut self) -> &mut Pod {
         let main = Lifecycle { name: self.short_name().to_owned(), ..Lifecycle::default() };

@@ -72,11 +72,12 @@ settings! {
     ALERTS_HEARTBEAT: "alerts.heartbeat", "", HTTP, "URL that the leader calls for as long as the swarm works";
     ALERTS_HEARTBEAT_EVERY: "alerts.heartbeat-every", "1m", Kind::Duration, "Time between two such calls";
     ALERTS_DEPLOYS: "alerts.deploys", "false", Kind::Switch, "The channels are told of each deploy that succeeds";
-    ALERTS_SMTP: "alerts.smtp", "", SMTP, "Mail server: smtps://USER:PASSWORD@HOST";
+    ALERTS_SMTP: "alerts.smtp", "", SMTP, "Mail server: smtp://USER:PASSWORD@HOST:587";
     ALERTS_MAIL_FROM: "alerts.mail-from", "", Kind::Text, "Sender of mails; else the first recipient";
     ALERTS_MAIL_TO: "alerts.mail-to", "", Kind::Text, "Recipients, separated by commas";
     ALERTS_DELAY: "alerts.delay", "30s", Kind::Duration, "Time that a problem, or its end, must last";
     ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
+    ALERTS_CHECK_NETWORK: "alerts.check-network", "true", Kind::Switch, "The leader tests domains, web ports and the paths between hosts";
     FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
     UPGRADE_KEY: "upgrade.key", "", Kind::PublicKey, "Public key of minisign that must have signed the file of an upgrade";
     TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for all outgoing TLS";

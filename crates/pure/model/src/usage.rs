@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::anywhere::HostPaths;
+use crate::signals::{ContainerSaturation, HostSaturation};
 
 /// Memory and disk space are bytes in use. The other fields are totals in a [`Sample`], and rates per second elsewhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,6 +54,9 @@ pub struct Sample {
     pub containers: BTreeMap<String, Usage>,
     /// The proxy's totals, by router.
     pub routers: BTreeMap<String, RequestCounts>,
+    pub saturation: HostSaturation,
+    /// By the container's id.
+    pub container_saturation: BTreeMap<String, ContainerSaturation>,
 }
 
 /// Requests through the proxy: totals in a host's report, and rates per second elsewhere.

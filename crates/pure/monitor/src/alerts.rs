@@ -1,6 +1,5 @@
 //! Decides which problems are alerts.
 
-use crate::volumes::replication::{ALONE, CATCHING_UP};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,11 +8,14 @@ use skep_model::Timestamp;
 use skep_model::alerts::{ALL_ALERTS, Problems, SentAlerts, Silence};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
 use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ReplicationRow, ServiceRow, Tone, each};
-use skep_model::settings::{ALERTS_DELAY, ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
+use skep_model::settings::{ALERTS_DELAY, Settings};
+use skep_model::signals::Signals;
 use skep_model::timeline::RETENTION;
-use skep_model::usage::Usage;
 use skep_model::volume::Volume;
 use skep_store::View;
+
+use crate::signals::table::Subject;
+use crate::volumes::replication::{ALONE, CATCHING_UP};
 
 /// The one alert that every manager sends by itself.
 pub const NO_LEADER: &str = "no-leader/swarm";
@@ -25,23 +27,18 @@ const FAILED_MOVES: u32 = 2;
 /// A certificate's name, and the start and end of its validity.
 pub type Validity = (String, Timestamp, Timestamp);
 
-pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Settings, now: Timestamp) -> Problems {
+pub fn problems(overview: &Overview, certificates: &[Validity], signals: &Signals, now: Timestamp) -> Problems {
     let mut found = Problems::new();
     let mut add = |kind: &str, name: &str, text: String| found.insert(format!("{kind}/{name}"), format!("{text:.500}"));
-    for (id, node) in each(&overview.nodes) {
+    for (_, node) in each(&overview.nodes) {
         if node.state == "down" {
             add("node-down", &node.name, node.problem.clone());
         }
-        let share = |usage: Usage| (100.0 * usage.disk / node.disk.max(1) as f64).ceil();
-        let warning = match overview.usage.get(id).copied().flatten().map(share) {
-            Some(used) => (used >= settings.number(ALERTS_DISK_PERCENT).into())
-                .then(|| format!("The disk of node {} is {used}% full.", node.name)),
-            // A disk does not get emptier because its node is silent.
-            None => overview.alerts.get(&format!("disk-filling/{}", node.name)).cloned().flatten(),
-        };
-        if let Some(text) = warning.filter(|_| settings.is_on(METRICS_ENABLED)) {
-            add("disk-filling", &node.name, text);
-        }
+    }
+    // The signals of a service are part of its state.
+    let abnormal = crate::signals::abnormal(signals).filter(|abnormal| abnormal.signal.subject != Subject::Service);
+    for abnormal in abnormal.filter(|abnormal| abnormal.signal.needs_action()) {
+        add(abnormal.signal.kind, abnormal.subject, abnormal.report.says.clone());
     }
     for (_, service) in each(&overview.services) {
         if let Some(text) = of_service(overview, service) {
@@ -187,7 +184,11 @@ pub fn cause_of(view: &View, key: &str) -> (String, String) {
             pair(&format!("services/{}", service.id), &format!("service explain {name}"))
         }
         "deploy" | "git" => pair(&format!("stacks/{name}"), &format!("timeline {name}")),
-        "node" | "disk" if let Ok(node) = view.find_node(name) => {
+        "disk" => pair("nodes", &format!("node df {name}")),
+        "memory" => pair("nodes", "top"),
+        "kernel" | "lookups" | "port" => pair("nodes", "doctor"),
+        "token" => pair("timeline", "token ls"),
+        "node" if let Ok(node) = view.find_node(name) => {
             pair(&format!("nodes/{}", node.id), &format!("timeline {name}"))
         }
         "volume" | "standby" => pair(&format!("volumes/{name}"), "volume ls"),
@@ -337,7 +338,7 @@ mod tests {
         let day = |days: i64| Timestamp::from_secs(days * 86_400);
         let held = [("early", 180, 210), ("next", 5, 95), ("next", -10, 80)];
         let held = held.map(|(name, start, end)| (name.into(), day(start), day(end)));
-        let found = problems(&Overview::default(), &held, &Settings::default(), day(0));
+        let found = problems(&Overview::default(), &held, &Signals::default(), day(0));
         assert_eq!(Vec::from_iter(found.keys()), ["certificate-early/early", NO_LEADER]);
     }
 
@@ -348,7 +349,7 @@ mod tests {
         let found = problems(
             &Overview::default(),
             &held.map(|(name, a, b)| (name.into(), day(a), day(b))),
-            &Settings::default(),
+            &Signals::default(),
             day(0),
         );
         assert_eq!(Vec::from_iter(found.keys()), ["certificate-ending/late", NO_LEADER]);
@@ -359,7 +360,7 @@ mod tests {
         let is_reported = |state: &str| {
             let node = NodeRow { state: state.into(), problem: "A problem.".into(), ..NodeRow::default() };
             let overview = Overview { nodes: [("id".into(), Some(node))].into(), ..Overview::default() };
-            problems(&overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("node-down/")
+            problems(&overview, &[], &Signals::default(), Timestamp::ZERO).contains_key("node-down/")
         };
         assert!(is_reported("down") && !is_reported("ready"));
     }
@@ -368,7 +369,7 @@ mod tests {
     fn a_waiting_task_and_a_move_that_keeps_failing_are_alerts() {
         let alerts = |volume: VolumeRow| {
             let overview = Overview { volumes: [("data".into(), Some(volume))].into(), ..Overview::default() };
-            let found = problems(&overview, &[], &Settings::default(), Timestamp::ZERO);
+            let found = problems(&overview, &[], &Signals::default(), Timestamp::ZERO);
             Vec::from_iter(found.into_keys().filter(|key| key != NO_LEADER)).join(" ")
         };
         let failed = |attempts, retry_at: &str| VolumeRow {
@@ -386,21 +387,9 @@ mod tests {
             let service = ServiceRow { health: Health { tone, ..Health::default() }, ..ServiceRow::default() };
             let mut overview = Overview { services: [("id".into(), Some(service))].into(), ..Overview::default() };
             overview.alerts.extend(was_firing.then(|| ("task-failing/".into(), Some("down".into()))));
-            problems(&overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("task-failing/")
+            problems(&overview, &[], &Signals::default(), Timestamp::ZERO).contains_key("task-failing/")
         };
         assert!(fires(Tone::Busy, true));
         assert!(!fires(Tone::Busy, false) && !fires(Tone::Good, true));
-    }
-
-    #[test]
-    fn a_full_disk_stays_an_alert_while_its_node_is_silent() {
-        let mut overview = Overview { nodes: [("id".into(), Some(Default::default()))].into(), ..Overview::default() };
-        overview.alerts.insert("disk-filling/".into(), Some("full".into()));
-        let fires = |overview: &Overview| {
-            problems(overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("disk-filling/")
-        };
-        assert!(fires(&overview));
-        overview.usage.insert("id".into(), Some(Usage::default()));
-        assert!(!fires(&overview));
     }
 }

@@ -2,7 +2,7 @@
 //! and the last 30 days in steps of an hour. Times are seconds since 1970.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use skep_model::clock::DOUBT;
@@ -108,6 +108,39 @@ impl History {
         let first = (now / step).saturating_sub(points - 1);
         let sum = |index| rings.iter().filter_map(|ring| ring.get(index)).reduce(|a, b| a.zip(b, |a, b| a + b));
         Chart { start: first * step, step, points: (first..=now / step).map(sum).collect() }
+    }
+
+    /// Returns the means of the series `name` and all series `name.*` during a time, each with its seconds. Every moment
+    /// comes from the ring with the shortest step that has it.
+    pub(crate) fn points(&self, name: &str, during: Range<u64>) -> impl Iterator<Item = (u64, Usage)> {
+        let named = self.recent.range(name.to_owned()..format!("{name}/"));
+        let fitting = named.filter(move |(own, _)| own.len() == name.len() || own[name.len()..].starts_with('.'));
+        fitting.flat_map(move |(own, [hour, day])| {
+            let rings = [(Some(hour), HOUR), (Some(day), DAY), (self.months.get(own), MONTH)];
+            let (start, mut end) = (during.start, during.end);
+            rings.into_iter().filter_map(|(ring, tier)| Some((ring?, tier))).flat_map(
+                move |(ring, Tier { step, .. })| {
+                    let (from, to) = (start.max(ring.indexes().start() * step), end);
+                    end = end.min(from);
+                    (from / step..to.div_ceil(step).min(ring.newest + 1)).filter_map(move |index| {
+                        let seconds = ((index + 1) * step).min(to).checked_sub((index * step).max(from))?;
+                        Some((seconds, ring.get(index).filter(|_| seconds > 0)?))
+                    })
+                },
+            )
+        })
+    }
+
+    /// Returns the amounts that the rates of [`Self::points`] add up to.
+    pub(crate) fn total(&self, name: &str, during: Range<u64>) -> Usage {
+        let add = |sum: Usage, (seconds, mean): (u64, Usage)| sum.zip(mean, |sum, mean| sum + mean * seconds as f64);
+        self.points(name, during).fold(Usage::default(), add)
+    }
+
+    /// Returns the mean of one series; `None` if it has no sample in that time.
+    pub(crate) fn mean(&self, name: &str, during: Range<u64>) -> Option<Usage> {
+        let seconds: u64 = self.points(name, during.clone()).map(|(seconds, _)| seconds).sum();
+        (seconds > 0).then(|| Usage::from_array(self.total(name, during).to_array().map(|sum| sum / seconds as f64)))
     }
 
     /// Returns two values of MessagePack in a row. Release 0.2.0 writes and reads only the first.
@@ -252,6 +285,18 @@ mod tests {
         assert!((memory / 3e9 - 1.0).abs() < 0.0004, "{memory}");
         history.expire(START + (2030 + 1440) * 60);
         assert!(history.recent.is_empty());
+    }
+
+    #[test]
+    fn a_total_counts_each_moment_once_across_the_rings() {
+        let mut history = History::default();
+        ["web.1", "web.2", "web-2"].into_iter().for_each(|series| run(&mut history, series, 0..3000, 1.0));
+        let now = START + 3000 * 60;
+        for seconds in [45, 1800, 7200, 150_000] {
+            let total = history.total("web", now - seconds..now).cpu;
+            assert!((total / (2 * seconds) as f64 - 1.0).abs() < 0.001, "{total} in {seconds} s");
+        }
+        assert_eq!(history.mean("web.1", now..now + 600), None);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides what operators see of a swarm: its overview, its stacks, volumes and backups, usage, alerts and timeline.
 //! Must not know how samples are taken or how alerts are sent.
 //!
-//! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
+//! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`signals`], [`alerts`] and [`notices`].
 
 #![forbid(unsafe_code)]
 
@@ -9,6 +9,7 @@ pub mod alerts;
 pub mod automation;
 pub mod backups;
 pub mod blobs;
+pub mod causes;
 pub mod exposure;
 mod health;
 mod history;
@@ -24,13 +25,14 @@ pub mod recovery;
 mod rows;
 pub mod runs;
 pub mod sampling;
+mod saturation;
 pub mod search;
 pub mod sentences;
 mod services;
+pub mod signals;
 pub mod stacks;
 pub mod timeline;
 mod traffic;
-pub mod tunnel_port;
 mod verdict;
 pub mod volumes;
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use skep_control::large_swarm::is_large;
 use skep_model::NodeId;
 use skep_model::overview::PathRow;
+use skep_model::signals::HostSaturation;
 use skep_model::task::Task;
 use skep_model::usage::{Sample, Usage};
 use skep_store::View;
 
 use crate::history::History;
 use crate::sampling::turns;
+use crate::saturation::Saturation;
 
 /// Seconds after which a node's last sample says nothing about the present, if it is asked in every round.
 const MAX_AGE: u64 = 100;
@@ -20,6 +22,8 @@ pub struct Metrics {
     pub history: History,
     pub traffic: crate::traffic::RouteTraffic,
     nodes: BTreeMap<NodeId, Latest>,
+    /// It outlasts a gap in the samples, which a host that is short of memory is likely to have.
+    saturation: BTreeMap<NodeId, Saturation>,
 }
 
 struct Latest {
@@ -57,6 +61,13 @@ impl Metrics {
             sums.entry(series).and_modify(|sum| *sum = sum.zip(rates, |a, b| a + b)).or_insert(rates);
             usage.insert(id, (totals, rates));
         }
+        // An older host reports nothing, which must not be taken for counts of zero.
+        let earlier = self.saturation.remove(node_id).filter(|earlier| earlier.host != HostSaturation::default());
+        let saturation = Saturation::of(view, node_id, sample, earlier.as_ref(), now);
+        if let Some(earlier) = earlier.filter(|_| last.is_some() && !is_large(view)) {
+            saturation.record_lookups(node_id, &earlier, &mut self.history);
+        }
+        self.saturation.insert(node_id.clone(), saturation);
         if let Some(last) = last {
             // The history has room for a few of a large swarm's tasks, and a service's chart would sum only those.
             sums.retain(|series, _| !is_large(view) || series == node_id.as_str());
@@ -84,6 +95,7 @@ impl Metrics {
             self.traffic.end_round(view, &mut self.history, now);
         }
         self.nodes.retain(|_, last| now.abs_diff(last.at) < last.expires_at - last.at);
+        self.saturation.retain(|id, _| view.node(id).is_some());
         self.history.expire(now);
     }
 
@@ -106,6 +118,10 @@ impl Metrics {
 
     pub(crate) fn paths(&self, node_id: &NodeId) -> Vec<PathRow> {
         self.nodes.get(node_id).map(|latest| latest.paths.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn saturation(&self, node_id: &NodeId) -> Option<&Saturation> {
+        self.nodes.get(node_id).and(self.saturation.get(node_id))
     }
 
     pub(crate) fn disk_size(&self, node_id: &NodeId) -> u64 {

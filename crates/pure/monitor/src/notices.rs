@@ -148,6 +148,11 @@ impl Notifier {
         Some(view.put(Resource::new(ONLY, sent.clone())))
     }
 
+    /// Records that the change of [`Self::to_store`] was written, so that it is not taken for another leader's.
+    pub fn stored(&mut self) {
+        self.last_stored = self.sent_by_swarm.clone().unwrap_or_default();
+    }
+
     /// Returns the time until the next step, if nothing changes before.
     pub fn rest(&self, view: &View, now: Timestamp) -> Duration {
         let longest = if self.has_unsent || self.to_store(view).is_some() { RETRY_PAUSE } else { MAX_REST };
@@ -162,6 +167,11 @@ impl Notifier {
             (failure_of(channel), text)
         });
         problems.collect()
+    }
+
+    /// Whether a problem has begun, and has not lasted for the delay yet.
+    pub fn is_one_starting(&self) -> bool {
+        self.alerts.as_ref().is_some_and(Alerts::is_one_starting)
     }
 
     /// Returns the alerts with which the next step begins. Before the first, they are those that were sent.

@@ -11,6 +11,7 @@ use skep_store::View;
 
 use crate::health;
 use crate::metrics::Metrics;
+use crate::signals::{self, table::Subject};
 
 use crate::services::{image, is_down, node_of, word};
 pub use crate::services::{mode_word, service_rows, shown_status};
@@ -117,18 +118,19 @@ fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics
         reserved_memory: reserved.iter().map(|it| it.memory_bytes).fold(0, i64::saturating_add),
         unlisted_tasks: 0,
         labels: node.spec.labels.clone(),
-        problem: node_problem(node),
+        problem: node_problem(view, node),
     }
 }
 
-fn node_problem(node: &Node) -> String {
+fn node_problem(view: &View, node: &Node) -> String {
     let name = &node.description.hostname;
     if is_down(node) {
         format!("Node {name} is down: {}.", node.status.message)
     } else if skep_model::disk::is_nearly_full(node) {
         format!("Node {name} gets no new tasks: its disk is nearly full.")
     } else {
-        String::new()
+        let abnormal = signals::of(view, Subject::Host, name).find(|abnormal| abnormal.signal.needs_action());
+        abnormal.map(|abnormal| abnormal.report.says.clone()).unwrap_or_default()
     }
 }
 

@@ -138,7 +138,10 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let of_visitors = visited.map(|(state, tone)| health::health(state, tone, cause));
     // The last of equally bad states wins.
     let of_tasks = (of_tasks.tone > Tone::Good || visited.is_none()).then_some(of_tasks);
-    let states = [crate::verdict::of_certificates(view, service), of_visitors, of_tasks];
+    // A change under way may be the cure. The runs of a schedule are no change.
+    let is_changing = !is_scheduled && of_tasks.as_ref().is_some_and(|state| state.tone == Tone::Busy);
+    let of_signals = crate::verdict::of_signals(view, service).filter(|_| !is_changing);
+    let states = [of_signals, crate::verdict::of_certificates(view, service), of_visitors, of_tasks];
     let health = states.into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default();
     ServiceRow { health, failing: failing || visited.is_some_and(|(_, tone)| tone == Tone::Bad), ..row }
 }

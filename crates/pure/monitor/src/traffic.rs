@@ -12,6 +12,8 @@ use crate::history::History;
 
 /// Limit of the routers that are taken from one host's sample.
 const MAX_ROUTERS: usize = 10_000;
+/// Seconds of [`TrafficRow::recent`], which is also the verdict's long window.
+const RECENT: u64 = 600;
 
 #[derive(Default)]
 pub struct RouteTraffic {
@@ -27,6 +29,7 @@ pub struct RouteTraffic {
 struct Sums {
     total: RequestCounts,
     rates: RequestCounts,
+    recent: RequestCounts,
 }
 
 impl Sums {
@@ -49,10 +52,11 @@ impl RouteTraffic {
         let Some((then, earlier)) = self.hosts.insert(node.clone(), (now, totals.clone())) else { return };
         for (router, counts) in totals {
             let total = counts.since(earlier.get(router));
-            self.round
-                .entry(router.clone())
-                .or_default()
-                .add(Sums { total, rates: total.per(now.saturating_sub(then).max(1) as f64) });
+            self.round.entry(router.clone()).or_default().add(Sums {
+                total,
+                rates: total.per(now.saturating_sub(then).max(1) as f64),
+                ..Sums::default()
+            });
         }
     }
 
@@ -74,9 +78,17 @@ impl RouteTraffic {
         else {
             return;
         };
-        for ((service, route), sums) in self.routes.iter().filter(|(_, sums)| sums.total.requests > 0.0) {
-            history.record(&Self::series(service, route), began..=now, Usage::from_array(sums.rates.to_array()));
+        for ((service, route), sums) in self.routes.iter_mut().filter(|(_, sums)| sums.total.requests > 0.0) {
+            let series = Self::series(service, route);
+            history.record(&series, began..=now, Usage::from_array(sums.rates.to_array()));
+            let mean = history.mean(&series, now.saturating_sub(RECENT)..now).unwrap_or_default();
+            sums.recent = RequestCounts::from_array(mean.to_array());
         }
+    }
+
+    /// Whether the host's proxy has had a visitor since its start.
+    pub(crate) fn has_had_requests(&self, node: &NodeId) -> bool {
+        self.hosts.get(node).is_some_and(|(_, totals)| totals.values().any(|counts| counts.requests > 0.0))
     }
 
     /// Returns each route with its service and the requests since this manager began to count.
@@ -90,7 +102,9 @@ impl RouteTraffic {
             for (key, route) in [(service.to_string(), ""), (format!("{service} {route}"), route)] {
                 let empty =
                     || TrafficRow { service: service.to_string(), route: route.to_owned(), ..TrafficRow::default() };
-                rows.entry(key).or_default().get_or_insert_with(empty).rates.add(sums.rates);
+                let row = rows.entry(key).or_default().get_or_insert_with(empty);
+                row.rates.add(sums.rates);
+                row.recent.add(sums.recent);
             }
         }
         rows

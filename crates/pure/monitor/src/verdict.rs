@@ -12,6 +12,8 @@ use skep_model::service::Service;
 use skep_model::verdict::FaultSeverity;
 use skep_store::View;
 
+use crate::signals::{self, table::Subject};
+
 pub(crate) const NO_CERTIFICATE: &str = "no certificate";
 pub(crate) const FROZEN: &str = "frozen";
 /// Time after which a site without a running task is down.
@@ -51,6 +53,12 @@ pub(crate) fn of(
         Some(FaultSeverity::Starting) => Some(("starting", Tone::Busy)),
         None => skep_control::routing::takings::taker(view, service).map(|_| ("replaced", Tone::Good)),
     }
+}
+
+/// Returns the state of a service that has an abnormal signal. The deepest is its reason.
+pub(crate) fn of_signals(view: &View, service: &Service) -> Option<Health> {
+    let abnormal = signals::of(view, Subject::Service, &service.spec.name).find(|it| it.signal.needs_action())?;
+    Some(Health { state: "degraded".to_owned(), tone: Tone::Warning, summary: abnormal.report.says.clone() })
 }
 
 /// Returns the state of a service whose visitors get a browser's warning.

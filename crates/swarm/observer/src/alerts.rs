@@ -1,19 +1,24 @@
-//! Sends the messages that [`skep_monitor::notices`] decides on.
+//! Keeps the signals and alerts up to date, and sends the messages that [`skep_monitor::notices`] decides on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use skep_control::large_swarm::is_large;
 use skep_model::alerts::Problems;
 use skep_model::error::sentence;
+use skep_model::signals::Signals;
 use skep_model::timeline::TimelineEntry;
 use skep_monitor::alerts::{failing_loops, problems};
 use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
 use skep_monitor::overview::Listed;
+use skep_monitor::signals::Watch;
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
+use skep_os::locked;
 use skep_store::View;
 use skep_telemetry::notify::{Channel, Message};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::boxed;
@@ -28,35 +33,93 @@ pub async fn send_alerts(observer: &Observer) {
     observer.node.loops().handle(LOOP).supervise(&|| take_steps(observer).boxed()).await;
 }
 
+/// The messages that are under way. A slow channel holds up no other, and gets one message after the other.
+#[derive(Default)]
+struct Outbox {
+    sending: JoinSet<(Notice, bool)>,
+    /// The channel of each message.
+    channels: Vec<&'static str>,
+}
+
+impl Outbox {
+    fn send(&mut self, node: &Node, view: &View, mut notices: Vec<Notice>) {
+        notices.retain(|notice| !self.channels.contains(&notice.channel));
+        for notice in notices {
+            self.channels.push(notice.channel);
+            let (node, view) = (node.clone(), view.clone());
+            self.sending.spawn(async move {
+                let has_arrived = send(&node, &view, &notice).await;
+                (notice, has_arrived)
+            });
+        }
+    }
+
+    /// Waits for the end of a message, and returns whether it has arrived.
+    async fn next(&mut self) -> (Notice, bool) {
+        let (notice, has_arrived) = match self.sending.join_next().await {
+            Some(Ok(ended)) => ended,
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Some(Err(_)) | None => std::future::pending().await,
+        };
+        if let Some(position) = self.channels.iter().position(|channel| *channel == notice.channel) {
+            self.channels.swap_remove(position);
+        }
+        (notice, has_arrived)
+    }
+}
+
 async fn take_steps(observer: &Observer) {
     let mut changes = observer.node.changes();
     let mut sampled = observer.sampled.subscribe();
-    let mut notifier = Notifier::default();
+    let (mut notifier, mut outbox) = (Notifier::default(), Outbox::default());
     loop {
-        let rest = step(observer, &mut notifier).await.inspect_err(|_| notifier = Notifier::default());
+        let rest = step(observer, &mut notifier, &mut outbox).await;
+        if rest.is_err() {
+            (notifier, outbox) = Default::default();
+        }
         tokio::select! {
+            // The next leader repeats a message whose arrival is not stored.
+            biased;
+            (notice, has_arrived) = outbox.next() => notifier.sent(&notice, has_arrived, now()),
             _ = changes.changed() => sleep(observer.node.view().map_or(DEBOUNCE, |view| debounce(&view))).await,
             _ = sampled.changed() => {}
+            () = observer.measured.notified() => sleep(DEBOUNCE).await,
             () = sleep(rest.unwrap_or(MAX_REST)) => {}
         }
     }
 }
 
+/// The leader judges the signals and stores them. Its alerts do not depend on that write, which a full disk may refuse.
+async fn signals(observer: &Observer, view: &View) -> Signals {
+    let Some(leader) = observer.node.info().node_id.filter(|_| observer.leads()) else {
+        *locked(&observer.watch) = Watch::default();
+        return view.only();
+    };
+    let signals = locked(&observer.watch).judge(view, &leader, &locked(&observer.metrics), now());
+    if let Some(change) = skep_monitor::signals::to_store(view, &signals)
+        && let Err(error) = observer.node.loops().handle(LOOP).in_term(observer.node.write_status(change)).await
+    {
+        tracing::warn!(%error, "cannot store the signals");
+    }
+    signals
+}
+
 /// Returns the time until the next step. Fails on a host that is no manager.
-async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, NodeError> {
+async fn step(observer: &Observer, notifier: &mut Notifier, outbox: &mut Outbox) -> Result<Duration, NodeError> {
     let node = &observer.node;
     let handle = node.loops().handle(LOOP);
+    let signals = signals(observer, &node.view()?).await;
     let view = node.view()?;
     let settings = view.settings();
     let overview = observer.overview(Listed::Nothing)?;
     // A start that takes too long changes a service's state without any event.
     let is_any_starting =
         skep_model::overview::each(&overview.services).any(|(_, row)| row.finding.is_some() && !row.failing);
-    let mut present = problems(&overview, &node.certificates_in_use(), &settings, now());
+    let mut present = problems(&overview, &node.certificates_in_use(), &signals, now());
+    skep_monitor::causes::add_to_alerts(&view, &mut present, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     present.extend(notifier.failing_channels());
-    present.extend(skep_os::locked(&observer.tunnel_port).problem());
     present.extend(skep_monitor::alerts::gaps_in_backups(&view));
     present.extend(skep_monitor::missed_guards::problems(&view));
     let leads = observer.leads();
@@ -68,16 +131,18 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     entries.retain(|entry| leads || entry.id == skep_monitor::alerts::NO_LEADER);
     // The error is logged, and a full disk must not stop the alert about it.
     let _ = observer.record(entries).await;
-    let arrivals = futures_util::future::join_all(notices.iter().map(|notice| send(node, &view, notice))).await;
-    for (notice, has_arrived) in notices.iter().zip(arrivals) {
-        notifier.sent(notice, has_arrived, now());
+    outbox.send(node, &view, notices);
+    if leads && notifier.is_one_starting() && !is_large(&view) {
+        // Fresh samples show whether the problem lasts, and bring its cause into the same message.
+        observer.wanted.notify_one();
     }
-    if let Some(change) = notifier.to_store(&node.view()?)
-        && let Err(error) = handle.in_term(node.write_status(change)).await
-    {
-        handle.failed(&format!("cannot store which alerts were sent: {error}"));
-    } else {
-        handle.succeeded();
+    let written = match notifier.to_store(&node.view()?) {
+        Some(change) => handle.in_term(node.write_status(change)).await.inspect(|()| notifier.stored()),
+        None => Ok(()),
+    };
+    match written {
+        Ok(()) => handle.succeeded(),
+        Err(error) => _ = handle.failed(&format!("cannot store which alerts were sent: {error}")),
     }
     Ok(notifier.rest(&node.view()?, now()).min(if is_any_starting { debounce(&view) * 5 } else { MAX_REST }))
 }

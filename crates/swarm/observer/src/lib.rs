@@ -17,8 +17,8 @@ mod run_output;
 mod sampler;
 mod timeline;
 mod timeline_files;
-mod tunnel_port;
 mod visits;
+mod way_in;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;
@@ -33,5 +33,5 @@ pub use heartbeat::send_heartbeats;
 pub use hosts::{Call, HostCall, TOO_OLD};
 pub use logs::{SEARCH_PATH, search_logs};
 pub use timeline::{ENTRIES_PATH, keep_timeline, share_timeline};
-pub use tunnel_port::watch_tunnel_port;
 pub use visits::{QUESTION_PATH, visit_sites};
+pub use way_in::test_way_in;

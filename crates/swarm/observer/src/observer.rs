@@ -2,16 +2,18 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use skep_boxed::boxed;
-use skep_model::Timestamp;
 use skep_model::alerts::Problems;
 use skep_model::overview::Overview;
+use skep_model::settings::METRICS_ENABLED;
 use skep_model::timeline::TimelineEntry;
+use skep_model::{TaskId, Timestamp};
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};
+use skep_monitor::signals::Watch;
 use skep_monitor::timeline::Query;
-use skep_monitor::tunnel_port::TunnelPort;
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
 use skep_os::{blocking, locked};
@@ -32,7 +34,10 @@ pub struct Observer {
     timeline: Mutex<Option<Arc<TimelineFiles>>>,
     /// Signals that the timeline has entries that other managers may lack.
     pub(crate) recorded: Notify,
-    pub(crate) tunnel_port: Mutex<TunnelPort>,
+    /// Lock it before `metrics`.
+    pub(crate) watch: Mutex<Watch>,
+    /// Signals that `watch` has news for the alerts.
+    pub(crate) measured: Notify,
 }
 
 impl Observer {
@@ -47,12 +52,22 @@ impl Observer {
             wanted: Notify::new(),
             timeline: Mutex::default(),
             recorded: Notify::new(),
-            tunnel_port: Mutex::default(),
+            watch: Mutex::default(),
+            measured: Notify::new(),
         }
     }
 
     pub(crate) fn leads(&self) -> bool {
         self.node.managers().leader.is_some_and(|leader| Some(leader) == self.node.info().node_id)
+    }
+
+    /// Records the time that a task took to answer the leader's check.
+    pub(crate) fn record_page_time(&self, task: &TaskId, time: Duration) {
+        let Some(view) = self.node.view().ok().filter(|view| view.settings().is_on(METRICS_ENABLED)) else { return };
+        let Some(task) = view.task(task) else { return };
+        if locked(&self.watch).page_times.record(&mut locked(&self.metrics).history, task, time, seconds()) {
+            self.measured.notify_one();
+        }
     }
 
     /// Returns the files of the swarm that this host manages.

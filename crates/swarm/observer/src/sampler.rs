@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use skep_model::NodeId;
+use skep_model::signals::HostSaturation;
 use skep_model::usage::{Sample, Usage};
 use skep_model::verdict::HostQuestion;
 use skep_monitor::Metrics;
@@ -90,7 +91,10 @@ pub async fn sample(observer: &Observer) -> Sample {
     let node = observer.node.clone();
     let data_root = observer.data_root.clone();
     blocking(move || {
-        let containers = node.engine().sample_all().into_iter().map(|(record, stats)| {
+        let readings = node.engine().sample_all();
+        let container_saturation =
+            readings.iter().map(|(record, stats)| (record.id.to_string(), node.engine().saturation(record, stats)));
+        let containers = readings.iter().map(|(record, stats)| {
             let totals = Usage {
                 cpu: stats.cpu_total as f64 / 1e9,
                 memory: stats.working_set() as f64,
@@ -103,7 +107,10 @@ pub async fn sample(observer: &Observer) -> Sample {
             (record.id.to_string(), totals)
         });
         let space = Space::of(&data_root);
+        let (lookups, failed_lookups) = node.net().lookups();
         Sample {
+            saturation: HostSaturation { lookups, failed_lookups, ..skep_telemetry::host::saturation(&data_root) },
+            container_saturation: container_saturation.collect(),
             uptime: skep_os::clock::since_boot().as_secs_f64(),
             host: Counters::read().totals(&space),
             // The blocks reserved for root do not count, as in `df`.

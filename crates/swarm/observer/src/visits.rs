@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skep_boxed::boxed;
 use skep_control::visits::{Order, Report, Visitor};
-use skep_model::verdict::{HostAnswer, HostQuestion};
+use skep_model::verdict::{HostAnswer, HostQuestion, PageAnswer};
 use skep_model::{NodeId, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError};
 use skep_os::clock::now;
@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::hosts::{Call, HostCall};
+use crate::observer::Observer;
 
 /// Route at which a host answers a [`HostQuestion`].
 pub const QUESTION_PATH: &str = "/skep/tasks/listeners";
@@ -25,11 +26,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// Never returns.
 #[boxed]
-pub async fn visit_sites(node: Node, call: Arc<Call>) {
-    let loops = node.loops().clone();
+pub async fn visit_sites(observer: Arc<Observer>, call: Arc<Call>) {
+    let loops = observer.node.loops().clone();
     let make = move || -> Box<dyn LeaderLoop> {
         Box::new(Visits {
-            node: node.clone(),
+            observer: observer.clone(),
             call: call.clone(),
             visitor: Visitor::default(),
             checks: JoinSet::new(),
@@ -40,7 +41,7 @@ pub async fn visit_sites(node: Node, call: Arc<Call>) {
 }
 
 struct Visits {
-    node: Node,
+    observer: Arc<Observer>,
     call: Arc<Call>,
     visitor: Visitor,
     checks: JoinSet<Report>,
@@ -69,13 +70,13 @@ impl LeaderLoop for Visits {
         }
         let begun = Instant::now();
         // The state may have changed during the pause. The node has no view yet while it makes a new swarm.
-        let round = self.visitor.step(&self.node.view().unwrap_or(view), now());
+        let round = self.visitor.step(&self.observer.node.view().unwrap_or(view), now());
         self.rests_until = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE);
         for order in round.orders {
-            self.checks.spawn(carry_out(self.node.clone(), self.call.clone(), order));
+            self.checks.spawn(carry_out(self.observer.clone(), self.call.clone(), order));
         }
         if !round.changes.is_empty() {
-            self.node.write_statuses(round.changes).await?;
+            self.observer.node.write_statuses(round.changes).await?;
         }
         Ok(round.due)
     }
@@ -88,10 +89,16 @@ impl LeaderLoop for Visits {
     }
 }
 
-async fn carry_out(own: Node, call: Arc<Call>, order: Order) -> Report {
+async fn carry_out(observer: Arc<Observer>, call: Arc<Call>, order: Order) -> Report {
+    let own = observer.node.clone();
     match order {
         Order::Visit { task, address, pages } => {
+            let begun = Instant::now();
             let answers = join_all(pages.iter().map(|page| own.visit(address, page))).await;
+            // Any other answer is a matter of the verdict.
+            if answers.iter().all(|answer| matches!(answer, PageAnswer::Status(..500))) {
+                observer.record_page_time(&task, begun.elapsed());
+            }
             Report::Visited { task, answers: pages.into_iter().zip(answers).collect() }
         }
         Order::Ask { node, question } => {

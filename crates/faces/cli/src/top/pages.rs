@@ -151,7 +151,7 @@ impl Page {
     pub(super) fn columns(&self) -> &'static [&'static str] {
         match self {
             Self::Services(_) => {
-                &["NAME", "REPLICAS", "STATE", "REQ/S", "ERRORS", "CPU %", "MEM", "MODE", "IMAGE", "PORTS"]
+                &["NAME", "REPLICAS", "STATE", "REQ/S", "ERRORS/10 MIN", "CPU %", "MEM", "MODE", "IMAGE", "PORTS"]
             }
             Self::Traffic => &traffic::COLUMNS,
             Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O PER S", "BLOCK I/O PER S", "ERROR"],

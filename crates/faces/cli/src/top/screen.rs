@@ -262,7 +262,7 @@ mod tests {
                 seconds: requests / 50.0,
                 ..RequestCounts::default()
             };
-            let row = TrafficRow { service: "id".into(), route: route.into(), rates };
+            let row = TrafficRow { service: "id".into(), route: route.into(), rates, recent: rates };
             state.swarm.traffic.insert(format!("id {route}").trim().into(), Some(row));
         }
         state

@@ -6,14 +6,15 @@ use skep_model::usage::RequestCounts;
 use super::row::{Kind, Row, percent};
 
 /// The route is last, so that a narrow screen cuts it and not the numbers.
-pub(super) const COLUMNS: [&str; 5] = ["SERVICE", "REQ/S", "ERRORS", "LATENCY", "ROUTE"];
+pub(super) const COLUMNS: [&str; 5] = ["SERVICE", "REQ/S", "ERRORS/10 MIN", "LATENCY", "ROUTE"];
 
-/// Returns the requests per second, the share of errors and the mean latency, for a key of [`Overview::traffic`].
+/// Returns the requests per second, the share of errors and the mean latency of the last ten minutes, for a key of
+/// [`Overview::traffic`].
 pub(super) fn cells(swarm: &Overview, key: &str) -> [String; 3] {
     let Some(Some(row)) = swarm.traffic.get(key) else { return ["-"; 3].map(str::to_owned) };
-    let RequestCounts { requests, errors, seconds, .. } = row.rates;
+    let RequestCounts { requests, errors, refused, seconds, .. } = row.recent;
     let latency = if requests > 0.0 { format!("{:.1} ms", 1000.0 * seconds / requests) } else { "-".to_owned() };
-    [format!("{requests:.1}"), percent(errors, requests), latency]
+    [format!("{requests:.1}"), percent(errors, requests - refused), latency]
 }
 
 /// Returns a row for each service that has routes, and below it one for each route if there are several.

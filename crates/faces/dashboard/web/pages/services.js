@@ -41,7 +41,7 @@ const WORKLOAD_ACTIONS = [runNow, scale, restart];
 /** @type {Column<ServiceRow>} */
 const TRAFFIC_COLUMN = [
   "Traffic",
-  ({ id }) => swarm.Traffic.get(id)?.Rates.Requests ?? Number.NaN,
+  ({ id }) => swarm.Traffic.get(id)?.Recent.Requests ?? Number.NaN,
   ({ id }) => trafficLink(id),
 ];
 

@@ -1,4 +1,4 @@
-// The present requests, errors and latency of services and routes.
+// The requests, errors and latency of services and routes in the last ten minutes.
 import { compare, latency, percent, rate } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { hashQuery, withQuery } from "../lib/place.js";
@@ -13,15 +13,15 @@ import { table } from "./table.js";
 const trafficUrl = (service, route = "") => withQuery(url`#/services/${service}/traffic`, { route });
 
 /** @type {(title: string, value: (rates: Rates) => number, format: (value: number) => string) => Column<RouteTraffic>} */
-const rateColumn = (title, value, format) => [title, (row) => value(row.Rates), (row) => format(value(row.Rates))];
+const rateColumn = (title, value, format) => [title, (row) => value(row.Recent), (row) => format(value(row.Recent))];
 
 /** @type {Column<RouteTraffic>[]} */
 const COLUMNS = [
   ["Route", (row) => row.Route, ({ Service, Route }) => link(trafficUrl(Service, Route), Route)],
   ["State", ({ service }) => service.Health.State, ({ service }) => healthBadge(service.Health)],
   ["Service", ({ service }) => service.Name, ({ service }) => serviceLink(service.Name)],
-  rateColumn("Requests", (rates) => rates.Requests, rate),
-  rateColumn("Errors", (rates) => rates.Errors / rates.Requests, percent),
+  rateColumn("Requests, last 10 min", (rates) => rates.Requests, rate),
+  rateColumn("Errors", (rates) => rates.Errors / (rates.Requests - rates.Refused), percent),
   rateColumn("Mean latency", (rates) => rates.Seconds / rates.Requests, latency),
 ];
 
@@ -44,9 +44,9 @@ export const trafficTable = (routes) => routes.length > 0 && table("traffic", { 
 export function trafficLink(id) {
   const row = swarm.Traffic.get(id);
   if (!row) return "";
-  const { Requests, Errors, Seconds } = row.Rates;
-  const text = `${rate(Requests)} · ${percent(Errors / Requests)}\u00a0errors · ${latency(Seconds / Requests)}`;
-  return link(trafficUrl(id), Requests > 0 ? text : "no requests");
+  const { Requests, Errors, Refused, Seconds } = row.Recent;
+  const text = `${rate(Requests)} · ${percent(Errors / (Requests - Refused))}\u00a0errors · ${latency(Seconds / Requests)}`;
+  return link(trafficUrl(id), `${Requests > 0 ? text : "no requests"} in\u00a010\u00a0min`);
 }
 
 /** @param {{ service: ServiceRow }} props */

@@ -1,4 +1,4 @@
-//! The metrics of routes, and the states of services. Every manager reports all of them.
+//! The metrics of routes, the states of services, and the abnormal signals. Every manager reports all of them.
 
 use skep_model::usage::RequestCounts;
 use skep_os::locked;
@@ -23,6 +23,10 @@ impl Page {
         for (service, row) in skep_monitor::overview::service_rows(&view, skep_os::clock::now()) {
             let [name, stack] = labels(service);
             self.sample("skep_service_state", &[name, stack, ("state", &row.health.state)], 1);
+        }
+        self.declare("skep_signal", "gauge");
+        for abnormal in skep_monitor::signals::abnormal(&view.only()) {
+            self.sample("skep_signal", &[("signal", abnormal.signal.kind), ("subject", abnormal.subject)], 1);
         }
         let metrics = locked(&state.observer().metrics);
         for (metric, field) in COUNTERS {

@@ -93,11 +93,11 @@ async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Deliver
     let settings = state.node().view()?.settings();
     let firing = [("test/alert".to_owned(), "This is a test alert.".to_owned())];
     let message = Message { sender: skep_node::hostname(), firing: firing.into(), ..Message::default() };
-    let mut results = Vec::new();
-    for channel in Channel::configured(&settings) {
+    let deliveries = Channel::configured(&settings).into_iter().map(async |channel| {
         let error = channel.send(&settings, &message).await.err().map(|error| sentence(&error));
-        results.push(Delivery { channel: channel.setting().key.to_owned(), error: error.unwrap_or_default() });
-    }
+        Delivery { channel: channel.setting().key.to_owned(), error: error.unwrap_or_default() }
+    });
+    let mut results = futures_util::future::join_all(deliveries).await;
     if !settings.text(ALERTS_HEARTBEAT).is_empty() {
         let error = heartbeat(&settings).await.err().map(|error| sentence(&error)).unwrap_or_default();
         results.push(Delivery { channel: ALERTS_HEARTBEAT.key.to_owned(), error });

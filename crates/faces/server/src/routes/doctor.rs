@@ -1,5 +1,5 @@
-//! `skep network doctor`: all hosts test their connections to each other at the same time, and the results are
-//! combined. Docker has no such command.
+//! `skep doctor`: the checks of one host, what the swarm exposes, and the connections between hosts, which all test at
+//! the same time.
 
 use axum::Json;
 use axum::body::Body;
@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Request;
 use futures_util::future::join_all;
 use skep_control::doctor::ProbedHost;
-use skep_model::doctor::{Diagnosis, Exposure, Finding, ProbeReport, ProbeRequest};
+use skep_model::doctor::{Diagnosis, Exposure, Finding, HostCheck, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};
@@ -23,10 +23,14 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/network/doctor", Need::Admin, doctor)
             .manual(doc("Tests the connections between all hosts.").returns::<Diagnosis>()),
+        get("/skep/doctor", Need::Admin, check_host)
+            .forward(Forward::ToNamedNode)
+            .unaudited()
+            .manual(doc("Checks this host's kernel, disk, clock, ports and firewall.").returns::<Vec<HostCheck>>()),
         get("/skep/exposure", Need::Admin, exposure)
             .unaudited()
             .manual(doc("Lists what the swarm exposes, each with its cure.").returns::<Vec<Exposure>>()),
-        post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).manual(
+        post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).unaudited().manual(
             doc("Runs this host's part of the doctor's tests. Managers call it.")
                 .takes::<ProbeRequest>()
                 .returns::<ProbeReport>(),
@@ -38,8 +42,22 @@ async fn exposure(State(state): State<ServerState>) -> Result<Json<Vec<Exposure>
     Ok(Json(skep_monitor::exposure::find(&state.node().view()?)))
 }
 
+/// The checks enter a mount namespace, so they have a process of their own.
+async fn check_host(State(state): State<ServerState>) -> Result<Json<Vec<HostCheck>>> {
+    let mut doctor = tokio::process::Command::new("/proc/self/exe");
+    doctor.args(["doctor", "--format", "json", "--data-root"]).arg(&state.about().data_root).kill_on_drop(true);
+    let output =
+        doctor.output().await.map_err(|error| ApiError::internal(format!("cannot run the checks: {error}")))?;
+    let failure =
+        |_| ApiError::internal(format!("the checks have failed: {}", String::from_utf8_lossy(&output.stderr)));
+    serde_json::from_slice(&output.stdout).map(Json).map_err(failure)
+}
+
 /// Runs this host's checks, at a manager's request.
 async fn probe(State(state): State<ServerState>, Json(request): Json<ProbeRequest>) -> Json<ProbeReport> {
+    if request.is_routine {
+        return Json(ProbeReport { at: now(), ..state.node().net().probe(request).await });
+    }
     let (at, facts) = (now(), host::facts());
     let mut report = state.node().net().probe(request).await;
     let advice = "If that is intended, run `skep proxy set enabled=false`.";
@@ -63,9 +81,9 @@ pub(super) async fn check_encryption(state: &ServerState, value: &str) -> Result
     Ok(state.node().check_encryption(&asked)?)
 }
 
-pub(crate) async fn probe_tunnel_port(state: ServerState) -> Vec<ProbedHost> {
+pub(crate) async fn probe_routinely(state: ServerState) -> Vec<ProbedHost> {
     let view = state.node().view().unwrap_or_default();
-    ask_all(&state, skep_control::doctor::requests_for_encryption(&view, rand::random())).await
+    ask_all(&state, skep_control::doctor::routine::requests(&view, rand::random())).await
 }
 
 async fn ask_all(state: &ServerState, requests: Vec<(ProbedHost, ProbeRequest)>) -> Vec<ProbedHost> {

@@ -11,7 +11,9 @@ use skep_model::NodeId;
 use skep_model::explain::{Explanation, MAX_PROBED, TaskProbeReport, TaskProbeRequest};
 use skep_model::overview::ServiceRow;
 use skep_model::verdict::{HostAnswer, HostQuestion};
+use skep_monitor::causes;
 use skep_monitor::stacks::{explain_absent, explain_deploy};
+use skep_monitor::timeline::Query;
 use skep_os::clock::now;
 
 use crate::door::Door;
@@ -23,6 +25,8 @@ use crate::state::ServerState;
 
 /// Path at which hosts look at their tasks' containers.
 const PROBE: &str = "/skep/tasks/probe";
+/// Number of the swarm's last changes among which those of a service are looked for.
+const MAX_CHANGES: usize = 200;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -55,6 +59,12 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     let reports = BTreeMap::from_iter(requests.into_keys().zip(reports));
     let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports).await;
     explain_deploy(&view, &mut explanation, now());
+    let began = causes::trouble_began(&view, &service, now());
+    let query = Query::between(door.caller().role, Some(began.minus(causes::RECENT_CHANGES)), Some(began), MAX_CHANGES);
+    let query = Query { kinds: causes::CHANGE_KINDS.map(str::to_owned).into(), ..query };
+    let changes = state.observer().timeline(query).await.unwrap_or_default();
+    let alerts = state.observer().alerts.borrow().clone();
+    causes::explain(&view, &service, &alerts, &changes, &mut explanation, now());
     if state.node().managers().leader.is_none() {
         skep_monitor::leaderless::doubt_explanation(&mut explanation);
     }

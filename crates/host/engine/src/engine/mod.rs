@@ -29,6 +29,7 @@ mod pod_volumes;
 mod remove;
 mod restart;
 mod run;
+mod saturation;
 mod security;
 mod shipped;
 mod shutdown;

@@ -2,15 +2,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use skep_os::locked;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
+use super::lookups::Lookups;
 use super::wire;
 
 /// Limit for open queries of all containers (moby `maxConcurrent`).
@@ -26,16 +28,28 @@ const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarder {
     slots: Arc<Semaphore>,
+    lookups: Arc<Mutex<Lookups>>,
 }
 
 impl Forwarder {
     pub(crate) fn new() -> Self {
-        Self { slots: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
+        Self { slots: Arc::new(Semaphore::new(MAX_CONCURRENT)), lookups: Arc::default() }
+    }
+
+    /// Returns the number of queries so far, and of those that have failed.
+    pub(crate) fn counts(&self) -> (u64, u64) {
+        locked(&self.lookups).counts()
     }
 
     /// Returns the first conclusive reply, otherwise any reply; `None` if no server answers or too many queries are
     /// open.
     pub(super) async fn ask(&self, query: &[u8], id: u16, servers: &[IpAddr], over_tcp: bool) -> Option<Vec<u8>> {
+        let reply = self.ask_servers(query, id, servers, over_tcp).await;
+        locked(&self.lookups).count(query, reply.as_deref().is_some_and(wire::is_conclusive));
+        reply
+    }
+
+    async fn ask_servers(&self, query: &[u8], id: u16, servers: &[IpAddr], over_tcp: bool) -> Option<Vec<u8>> {
         let _slot = self.slots.try_acquire().ok()?;
         let mut replies: FuturesUnordered<_> = servers
             .iter()

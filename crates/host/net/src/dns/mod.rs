@@ -10,6 +10,7 @@
 //! [`Resolver::stop`] must come before its removal.
 
 mod forward;
+mod lookups;
 mod rules;
 mod server;
 #[cfg(test)]

@@ -50,9 +50,8 @@ impl ServiceContext<'_> {
                  --pretty {name}`."
             )
         } else {
-            format!(
-                "See its output with `docker service logs {name}`, and its first crash with `skep timeline {name}`."
-            )
+            let logs = self.service.spec.logs_command();
+            format!("See its output with `{logs}`, and its first crash with `skep timeline {name}`.")
         }
     }
 

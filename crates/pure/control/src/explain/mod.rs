@@ -240,7 +240,8 @@ impl<'a> ServiceContext<'a> {
                     String::new()
                 };
                 let advice = format!(
-                    "Look for the cause in `docker service ps --no-trunc {name}` and `docker service logs {name}`. Then continue with `docker service update {name}`{undo}."
+                    "Look for the cause in `docker service ps --no-trunc {name}` and `{}`. Then continue with `docker service update {name}`{undo}.",
+                    self.service.spec.logs_command()
                 );
                 out.push(finding(Topic::Update, says, advice));
             }

@@ -50,7 +50,7 @@ impl ServiceContext<'_> {
         Some(finding(
             Topic::Update,
             format!("The last update of {name} was rolled back {ago} ago{}.", cause.unwrap_or_default()),
-            format!("It runs the spec from before. `docker service logs {name}` has the output of both."),
+            format!("It runs the spec from before. `{}` has the output of both.", self.service.spec.logs_command()),
         ))
     }
 

@@ -148,7 +148,6 @@ fn is_clear_on_443(config: &Config, router: &Router) -> bool {
 pub(super) fn list_checks(view: &View, service: &Service, explanation: &mut Explanation) {
     if Routing::of(view).services.get(&service.id).is_some_and(|routed| !routed.labels.is_empty()) {
         explanation.checked.push("its routes and the orders of their certificates".to_owned());
-        explanation.not_checked.push("public DNS records and firewalls".to_owned());
     }
 }
 

@@ -19,16 +19,18 @@ use crate::census::{patience, start_allowance};
 /// Time after which a dependency without a health check counts as ready, although it listens on no port.
 pub(crate) const SILENT_START: Duration = Duration::from_secs(90);
 
-/// Returns the services that this one needs, and for which the deploy has made tasks. Many files lack `depends_on`, so
-/// a database and a service that the variables or arguments name count, too.
-pub(crate) fn restarted_dependencies<'a>(view: &'a View, service: &'a Service) -> Vec<&'a Arc<Service>> {
-    let Some((stack, rollout)) = stack_of(service).zip(rollout_of(view, service)) else { return Vec::new() };
-    let Some(revision) = view.get::<Revision>(&Revision::key(stack, rollout.revision)) else { return Vec::new() };
+/// Returns the services of its stack that this one needs. Many files lack `depends_on`, so a database and a service
+/// that the variables or arguments name count, too.
+fn needed<'a>(view: &'a View, service: &'a Service, revision: Option<&Revision>) -> Vec<&'a Arc<Service>> {
+    let Some(stack) = stack_of(service) else { return Vec::new() };
+    let gates_of = |name: &str| {
+        let entry = revision.and_then(|revision| revision.content.services.get(name));
+        entry.map_or(&[][..], |entry| &entry.gates)
+    };
     let mut awaited = BTreeSet::new();
     let mut pending = vec![&service.spec.name];
     while let Some(name) = pending.pop() {
-        let gates = revision.spec.content.services.get(name).into_iter().flat_map(|entry| &entry.gates);
-        pending.extend(gates.map(|gate| &gate.service).filter(|other| awaited.insert(*other)));
+        pending.extend(gates_of(name).iter().map(|gate| &gate.service).filter(|other| awaited.insert(*other)));
     }
     let container = &service.spec.task.container;
     let texts = container.env.iter().chain(&container.command).chain(&container.args);
@@ -36,16 +38,33 @@ pub(crate) fn restarted_dependencies<'a>(view: &'a View, service: &'a Service) -
         texts.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter))),
     );
     let is_needed = |other: &Service| {
-        let gates = revision.spec.content.services.get(&other.spec.name).map_or(&[][..], |entry| &entry.gates);
-        let comes_later = gates.iter().any(|gate| gate.service == service.spec.name);
+        let comes_later = gates_of(&other.spec.name).iter().any(|gate| gate.service == service.spec.name);
         let is_implied = words.contains(other.spec.short_name()) || database::is_server(&other.spec.task.container);
         awaited.contains(&other.spec.name) || (is_implied && !comes_later)
     };
-    let is_restarted = |other: &Service| {
-        !view.is_scheduled(&other.spec)
-            && view.tasks_of_service(&other.id).any(|task| task.meta.created_at >= revision.meta.created_at)
-    };
-    view.services_of(stack).filter(|other| other.id != service.id && is_needed(other) && is_restarted(other)).collect()
+    let others = view.services_of(stack).filter(|other| other.id != service.id && !view.is_scheduled(&other.spec));
+    others.filter(|other| is_needed(other)).collect()
+}
+
+/// Returns the services that this one uses while it runs. The variables of a database name its clients, not what it
+/// uses.
+pub fn used_services<'a>(view: &'a View, service: &'a Service) -> Vec<&'a Arc<Service>> {
+    if database::is_server(&service.spec.task.container) {
+        return Vec::new();
+    }
+    let stack = stack_of(service).and_then(|name| view.get::<Stack>(name));
+    let mut used = needed(view, service, stack.and_then(|stack| view.revision(stack.name, stack.spec.wanted)));
+    used.retain(|other| !other.spec.mode.is_job());
+    used
+}
+
+/// Returns the services that this one needs, and for which the deploy has made tasks.
+pub(crate) fn restarted_dependencies<'a>(view: &'a View, service: &'a Service) -> Vec<&'a Arc<Service>> {
+    let Some((stack, rollout)) = stack_of(service).zip(rollout_of(view, service)) else { return Vec::new() };
+    let Some(revision) = view.get::<Revision>(&Revision::key(stack, rollout.revision)) else { return Vec::new() };
+    let mut found = needed(view, service, Some(revision.spec));
+    found.retain(|other| view.tasks_of_service(&other.id).any(|task| task.meta.created_at >= revision.meta.created_at));
+    found
 }
 
 /// Returns the time from which the service's dependencies answer, which may lie ahead. It is `None` outside a deploy,

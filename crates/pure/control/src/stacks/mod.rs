@@ -33,8 +33,8 @@ use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
 pub(crate) use self::data::stop_other_releases;
-pub use self::dependencies::is_forgiven;
 pub(crate) use self::dependencies::{SILENT_START, dependencies_ready_at, may_try_again, restarted_dependencies};
+pub use self::dependencies::{is_forgiven, used_services};
 pub use self::health::{is_healthy, stopping_tasks};
 use self::images::Readiness;
 pub use self::images::{ImageOrders, images_in_use, kept_images};

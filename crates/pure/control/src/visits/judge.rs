@@ -76,7 +76,7 @@ impl<'a> Case<'a> {
             window.discount(if self.release.is_some() { RELEASE_PERIOD * 2 } else { PERIOD }, self.now);
         }
         if !has_other_cause {
-            verdict.fault = window.fault(&self.service.spec.name, stored, self.now);
+            verdict.fault = window.fault(&self.service.spec, stored, self.now);
         }
         let is_in_doubt = window.is_in_doubt(verdict.fault.as_ref(), self.now);
         if let Some(begun) = self.release {
@@ -261,7 +261,7 @@ impl<'a> Case<'a> {
     fn describe(&self, trouble: &Trouble) -> Finding {
         let alike = || self.tasks.iter().filter(|(_, sight)| sight.trouble_for(Duration::ZERO) == Some(trouble));
         let tasks = Vec::from_iter(alike().map(|(task, _)| Arc::clone(task)));
-        let (view, name) = (self.view, &self.service.spec.name);
+        let (view, logs) = (self.view, self.service.spec.logs_command());
         let who = names(view, &tasks);
         let say = |says: String, advice: String| Finding { about: Topic::Route, says, advice };
         let (url, answer) = match trouble {
@@ -309,12 +309,7 @@ impl<'a> Case<'a> {
                 );
             }
         };
-        say(
-            says,
-            format!(
-                "See its output with `docker service logs {name}`. The label {CHECK_LABEL}=/PATH names another page to check."
-            ),
-        )
+        say(says, format!("See its output with `{logs}`. The label {CHECK_LABEL}=/PATH names another page to check."))
     }
 
     /// Time for which a new task may show its trouble. Silence is no sign of a mistake: the task may be migrating.
@@ -416,7 +411,8 @@ impl<'a> Case<'a> {
     fn prove(&self, begun: Timestamp, window: &Window) -> ProofState {
         let failed = |says: &str, advice: &str, task: Option<&Task>| {
             // A rollback makes the advice to look at the service wrong.
-            let advice = String::from_iter(advice.split_inclusive(". ").filter(|text| !text.contains("`docker ")));
+            let is_wrong = |text: &str| text.contains("`docker ") || text.contains("`skep logs ");
+            let advice = String::from_iter(advice.split_inclusive(". ").filter(|text| !is_wrong(text)));
             ProofState::Failed {
                 reason: format!("{says} {advice}").trim_end().to_owned(),
                 task: task.map(|task| task.id.clone()),

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use skep_model::load::{Attempts, Comparison};
+use skep_model::service::ServiceSpec;
+use skep_model::time::in_words;
 use skep_model::usage::RequestCounts;
 use skep_model::verdict::{FaultSeverity, FaultSource, SiteFault};
 use skep_model::{ServiceId, Timestamp};
 
-use super::sight::RELEASE_PERIOD;
+use super::sight::{PERIOD, RELEASE_PERIOD};
 
 /// The last requests are those of this time, or older ones up to [`ENOUGH_REQUESTS`].
 const RECENT: Duration = Duration::from_secs(15);
@@ -31,6 +33,8 @@ pub(super) type Versions = BTreeMap<ServiceId, BTreeSet<u64>>;
 pub(super) struct Window {
     /// The hosts' reports, oldest first.
     reports: VecDeque<(Timestamp, Attempts)>,
+    /// The reports before those, for [`REMEMBERED`]. Rare errors add up only in this longer window.
+    earlier: VecDeque<(Timestamp, Attempts)>,
     /// Until this time, it takes [`MIN_ERRORS`] requests to lift a stored fault.
     undecided_until: Timestamp,
     /// Reports until this time may have errors whose cause is over.
@@ -68,6 +72,7 @@ impl Window {
     /// Drops the errors so far and those of the next `period`, because they have another explanation.
     pub(super) fn discount(&mut self, period: Duration, now: Timestamp) {
         self.reports.clear();
+        self.earlier.clear();
         self.skips_until = now.plus(period);
         self.undecided_until = now.plus(period + LONGEST_DOUBT);
     }
@@ -79,8 +84,10 @@ impl Window {
             if is_needed && now.since(*at) <= REMEMBERED {
                 break;
             }
-            self.reports.pop_front();
+            self.earlier.extend(self.reports.pop_front());
         }
+        // Errors that have had their fault must not raise another after it.
+        self.earlier.retain(|(at, _)| now.since(*at) <= REMEMBERED && !are_usual);
         if self.release.is_none() {
             let is_usual = |seen: &Attempts| seen.requests > 0 && (are_usual || seen.error_rate() < DEGRADED_RATE);
             self.baseline = [self.sum(), self.baseline].into_iter().find(is_usual).unwrap_or_default();
@@ -138,36 +145,44 @@ impl Window {
         times.next().zip(times.next_back()).map_or(Duration::ZERO, |(first, last)| last.since(first))
     }
 
+    /// Returns the requests of the long window and its start, if their errors are many and no single incident.
+    fn steady_errors(&self) -> Option<(Attempts, Timestamp)> {
+        let all = || self.earlier.iter().chain(&self.reports).map(|(_, seen)| seen);
+        let sum = Attempts { requests: all().map(|it| it.requests).sum(), errors: all().map(|it| it.errors).sum() };
+        let failed_reports = all().filter(|seen| seen.errors > 0).count() as u64;
+        (failed_reports >= MIN_ERRORS && sum.error_rate() >= DEGRADED_RATE).then_some((sum, self.earlier.front()?.0))
+    }
+
     /// `before` is the stored fault. It keeps its numbers, because each new text would be a write.
-    pub(super) fn fault(&self, service: &str, before: Option<&SiteFault>, now: Timestamp) -> Option<SiteFault> {
+    pub(super) fn fault(&self, service: &ServiceSpec, before: Option<&SiteFault>, now: Timestamp) -> Option<SiteFault> {
         let before = before.filter(|fault| fault.source == FaultSource::Traffic);
         let recent = self.sum();
-        let is_failing = match before {
-            Some(_) if self.is_undecided(now) => return before.cloned(),
-            Some(_) => recent.error_rate() >= DEGRADED_RATE / 2.0,
-            None => {
-                recent.errors >= MIN_ERRORS
-                    && recent.error_rate() >= DEGRADED_RATE
-                    && self.errors_span_after(Timestamp::ZERO) >= INCIDENT
-            }
-        };
+        if before.is_some() && self.is_undecided(now) {
+            return before.cloned();
+        }
+        if recent.error_rate() < DEGRADED_RATE / 2.0 {
+            return None;
+        }
+        let is_sudden = recent.errors >= MIN_ERRORS
+            && recent.error_rate() >= DEGRADED_RATE
+            && self.errors_span_after(Timestamp::ZERO) >= INCIDENT;
+        let (seen, start) =
+            if is_sudden || before.is_some() { (recent, self.reports.front()?.0) } else { self.steady_errors()? };
         // A rate near the limit must not make the state flap.
         let was_down = before.is_some_and(|fault| fault.severity == FaultSeverity::Down);
         let down_rate = if was_down { DOWN_RATE / 2.0 } else { DOWN_RATE };
         let severity = if recent.error_rate() >= down_rate { FaultSeverity::Down } else { FaultSeverity::Degraded };
-        is_failing.then(|| {
-            before.filter(|fault| fault.severity == severity).cloned().unwrap_or_else(|| SiteFault {
-                severity,
-                source: FaultSource::Traffic,
-                says: format!(
-                    "Visitors get errors: {} of {} requests had a status from 500, or no answer.",
-                    recent.errors, recent.requests
-                ),
-                advice: format!(
-                    "See its output with `docker service logs {service}`, and the middlewares of its route."
-                ),
-            })
-        })
+        Some(before.filter(|fault| fault.severity == severity).cloned().unwrap_or_else(|| SiteFault {
+            severity,
+            source: FaultSource::Traffic,
+            says: format!(
+                "Visitors get errors: {} of {} requests within {} had a status from 500, or no answer.",
+                seen.errors,
+                seen.requests,
+                in_words(now.since(start) + PERIOD)
+            ),
+            advice: format!("See its output with `{}`.", service.logs_command()),
+        }))
     }
 
     /// Whether a deploy must wait for more requests: to see if its errors go on, or if a stored fault is over.

@@ -24,6 +24,7 @@ use crate::registry_login::RegistryLogin;
 use crate::route_set::{ApprovedName, RouteSet};
 use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
+use crate::signals::Signals;
 use crate::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
@@ -145,6 +146,7 @@ kinds! {
     "registry-login": spec RegistryLogin, status (), format 3;
     "preview-rules": spec PreviewRules, status LeftOutBranches, format 3;
     "preview": spec Preview, status Sleepers, format 3;
+    "signals": spec Signals, status (), format 4;
 }
 
 impl crate::backup::TargetSlot {

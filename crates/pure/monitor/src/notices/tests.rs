@@ -51,6 +51,21 @@ fn an_alert_is_sent_once_and_resolved_by_the_next_leader() {
 }
 
 #[test]
+fn a_message_that_arrives_while_an_earlier_one_is_being_stored_is_not_repeated() {
+    let mut manager = Manager::new();
+    assert_eq!(manager.run(0..20, &["a"], true), ["1+a"]);
+    let now = Timestamp::from_secs(40);
+    let both: Problems = ["a", "b"].map(|key| (key.to_owned(), String::new())).into();
+    manager.run(20..21, &["a", "b"], true);
+    let under_way = manager.notifier.step(manager.store.read(), &both, true, now);
+    assert_eq!(under_way.len(), 1);
+    manager.write(Vec::from_iter(manager.notifier.to_store(manager.store.read())));
+    manager.notifier.stored();
+    manager.notifier.sent(&under_way[0], true, now);
+    assert!(manager.run(41..60, &["a", "b"], true).is_empty());
+}
+
+#[test]
 fn a_failed_message_is_repeated_ever_later_and_at_once_when_the_clock_goes_back() {
     let mut manager = Manager::new();
     assert_eq!(manager.run(1000..1040, &["a"], false), ["1001+a", "1006+a", "1016+a", "1036+a"]);

@@ -353,8 +353,8 @@ pub fn failure(
 /// Removes the advice to look at or update the service, which a rollback makes wrong. A finding on the failed task that
 /// then has no advice would only repeat the report's reason.
 fn for_report(finding: Finding, has_task: bool) -> Option<Finding> {
-    let advice =
-        String::from_iter(finding.advice.split_inclusive(". ").filter(|text| !text.contains("`docker service ")));
+    let is_wrong = |text: &str| text.contains("`docker service ") || text.contains("`skep logs ");
+    let advice = String::from_iter(finding.advice.split_inclusive(". ").filter(|text| !is_wrong(text)));
     let is_repetition = has_task && finding.about == Topic::Failing && advice.is_empty();
     (!is_repetition).then(|| Finding { advice: advice.trim_end().to_owned(), ..finding })
 }

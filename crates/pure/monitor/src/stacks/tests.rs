@@ -3,7 +3,6 @@ use skep_model::access::{Role, Token};
 use skep_model::cluster::Cluster;
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::settings::Settings;
 use skep_model::stack::git::{GitIdentity, GitStatus, GitWish};
 use skep_model::stack::{Condition, Ended, Failure, Origin, Outcome, Phase, Rollout, StackService, StackStatus};
 use skep_model::{ClusterId, STACK_LABEL, ServiceId};
@@ -94,7 +93,7 @@ impl Swarm {
         let stacks = overview.stacks.values().flatten().map(|row| row.health.state.clone());
         let mut services = Vec::from_iter(overview.services.values().flatten());
         services.sort_by_key(|row| &row.name);
-        let problems = alerts::problems(&overview, &[], &Settings::default(), NOW);
+        let problems = alerts::problems(&overview, &[], &Default::default(), NOW);
         let problems = problems.into_keys().filter(|key| key != alerts::NO_LEADER);
         Vec::from_iter(stacks.chain(services.iter().map(|row| row.health.state.clone())).chain(problems)).join(", ")
     }

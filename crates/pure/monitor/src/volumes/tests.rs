@@ -92,7 +92,7 @@ impl Swarm {
     /// Returns the keys of the alerts, without those about nodes and the leader.
     fn alerts(&self, now: Timestamp) -> String {
         let overview = overview::of(self.view(), None, &Metrics::default(), now);
-        let keys = alerts::problems(&overview, &[], &self.view().settings(), now).into_keys();
+        let keys = alerts::problems(&overview, &[], &self.view().only(), now).into_keys();
         Vec::from_iter(keys.filter(|key| !key.starts_with("node-down") && key != alerts::NO_LEADER)).join(" ")
     }
 

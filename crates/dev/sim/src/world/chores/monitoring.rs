@@ -111,7 +111,7 @@ impl World {
         }
         let view = self.log.view(host);
         let clock = self.hosts[host.0].clock(now);
-        let present = problems(&self.overview(host), &[], &view.settings(), clock);
+        let present = problems(&self.overview(host), &[], &view.only(), clock);
         let leads = self.log.leader(host) == Some(host);
         for notice in self.observer(host).notifier.step(&view, &present, leads, clock) {
             let has_arrived = self.calm || !self.chores.dice.percent(20);
