@@ -46,6 +46,13 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
     Some(format!("`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`"))
 }
 
+/// Makes the docker commands in a text reach the swarm that this process talks to. On a laptop they would go to its own
+/// engine.
+pub(crate) fn for_swarm(text: &str) -> String {
+    let swarm = crate::context::USED_SWARM.get();
+    swarm.map_or_else(|| text.to_owned(), |name| text.replace("`docker ", &format!("`docker --context {name} ")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

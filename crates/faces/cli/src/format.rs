@@ -31,6 +31,10 @@ impl Format {
         Self { format: "table".to_owned() }
     }
 
+    pub(crate) fn is_for_people(&self) -> bool {
+        matches!(&*self.format, "table" | "text")
+    }
+
     pub(crate) fn report_lines(&self, result: &impl Serialize, lines: &[Line]) -> anyhow::Result<()> {
         self.report(result, || {
             to_stdout(lines);

@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     ("In a project's folder", "deploy ps logs run exec env cp restart stop start pull down preview new"),
     ("Getting a swarm", "setup takeover login context lab"),
-    ("Watching", "top dashboard timeline alert doctor"),
+    ("Watching", "status top dashboard timeline alert doctor"),
     ("Objects and data", "stack service node secret config volume backup schedule"),
     ("Access and settings", "account token registry settings proxy"),
 ];

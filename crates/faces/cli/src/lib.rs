@@ -19,8 +19,8 @@ mod credentials;
 mod df;
 mod disk;
 mod docker_hint;
+mod doctor;
 pub mod entry;
-mod exposure;
 mod format;
 mod help;
 mod known_swarms;
@@ -47,6 +47,7 @@ mod settings;
 mod stack;
 mod start_log;
 mod starter;
+mod status;
 mod suggest;
 mod swarm;
 mod swarm_backup;
@@ -72,7 +73,7 @@ use clap::{Args, Subcommand};
 use api::Api;
 pub use api::escaped;
 use context::Daemon;
-pub use exposure::SwarmDoctor;
+pub use doctor::SwarmDoctor;
 pub use format::Format;
 
 /// A group of commands, with the flags that choose the daemon.
@@ -120,6 +121,9 @@ pub enum Command {
     Secret(Group<blob::BlobCommand>),
     /// List configs, and set their values
     Config(Group<blob::BlobCommand>),
+    /// Show alerts, sites, hosts and backups on one screen
+    #[command(after_help = status::EXIT_CODES)]
+    Status(status::Status),
     /// Watch and steer the swarm in the terminal; press ? for the keys
     Top(Daemon),
     /// Print the dashboard's URL, or why it is off
@@ -210,6 +214,7 @@ impl Command {
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
             Self::Config(group) => return blob::run(&group.daemon, "config", group.command).await,
+            Self::Status(command) => return Box::pin(command.run()).await,
             Self::Top(daemon) => top::run(&daemon).await?,
             Self::Dashboard(daemon) => println!("{}", settings::dashboard_url(&Api::of(&daemon)?).await?),
             Self::Account(it) => accounts::account(&Api::of(&it.daemon)?, it.command).await?,

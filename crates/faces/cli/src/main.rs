@@ -11,7 +11,7 @@ use skep_cli::{Format, SwarmDoctor, entry};
 enum Cli {
     #[command(flatten)]
     Client(Box<skep_cli::Command>),
-    /// Check what the swarm exposes
+    /// Check the swarm's hosts, the network between them, and what it exposes
     Doctor {
         #[command(flatten)]
         format: Format,
@@ -40,9 +40,7 @@ fn main() -> std::io::Result<ExitCode> {
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli {
         Cli::Client(command) => command.run(),
-        Cli::Doctor { format, of_swarm } => of_swarm
-            .run(&format)?
-            .ok_or_else(|| anyhow::anyhow!("this is only the client: add --swarm, or run `skep doctor` on a host")),
+        Cli::Doctor { format, of_swarm } => of_swarm.run(&format, None),
         Cli::Completion { shell } => entry::print_completion(shell),
     }
 }

@@ -91,6 +91,7 @@ pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
 
 fn paragraph(title: &str, finding: &Finding) -> Vec<String> {
     let says = format!("{title}{}", finding.says);
-    let advice = finding.advice.lines().map(|line| format!("  {}", plain(line)));
+    let advice = crate::docker_hint::for_swarm(&finding.advice);
+    let advice = advice.lines().map(|line| format!("  {}", plain(line)));
     says.lines().map(plain).chain(advice).collect()
 }

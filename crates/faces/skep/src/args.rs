@@ -35,12 +35,12 @@ pub(crate) enum Command {
     Lab(LabCommand),
     #[command(flatten)]
     Client(skep_cli::Command),
-    /// Check what will not work on this host, also without a daemon; or with --swarm, what the swarm exposes
+    /// Check the swarm's hosts, the network between them, and what it exposes; on a host, also without a daemon
     Doctor {
         #[command(flatten)]
         format: Format,
-        /// Directory of images and containers, which need not exist yet
-        #[arg(long, value_name = "DIR", conflicts_with = "swarm")]
+        /// Check only this host, with this directory of images and containers, which need not exist yet
+        #[arg(long, value_name = "DIR", conflicts_with_all = ["swarm", "host"])]
         data_root: Option<PathBuf>,
         #[command(flatten)]
         of_swarm: skep_cli::SwarmDoctor,

@@ -55,9 +55,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),
         Command::BenchWorkers(flags) => daemon::raise_open_files_limit().and_then(|_| bench_workers::run(&flags)),
         Command::BenchNetwork(command) => bench_network::run(&command),
-        Command::Doctor { format, data_root, of_swarm } => {
-            of_swarm.run(&format)?.map_or_else(|| doctor::run(data_root.as_deref(), &format), Ok)
+        Command::Doctor { format, data_root: Some(folder), .. } => {
+            Ok(if doctor::run(Some(&folder), &format)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
+        Command::Doctor { format, of_swarm, .. } => of_swarm.run(&format, Some(&|| doctor::run(None, &format))),
         Command::Teardown(flags) => daemon::teardown::run(*flags),
         Command::Manual { folder } => manual::write(&folder),
         Command::Completion { shell } => skep_cli::entry::print_completion(shell),

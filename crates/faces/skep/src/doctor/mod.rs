@@ -1,6 +1,6 @@
 //! `skep doctor`: reports what will not work on this host, and what to do. It works with and without a running daemon.
 //!
-//! `facts` examines the host, `findings` decides. `skep network doctor` tests the connections between hosts.
+//! `facts` examines the host, `findings` decides. The checks of a whole swarm are in the crate `cli`.
 
 mod configuration;
 mod facts;
@@ -11,16 +11,16 @@ mod web_ports;
 
 use std::io::Write;
 use std::path::Path;
-use std::process::ExitCode;
 
 use facts::Facts;
 use findings::{Finding, State};
 
-pub(crate) fn run(data_root: Option<&Path>, format: &skep_cli::Format) -> anyhow::Result<ExitCode> {
+/// Returns whether no check has failed.
+pub(crate) fn run(data_root: Option<&Path>, format: &skep_cli::Format) -> anyhow::Result<bool> {
     let mut findings = findings::examine(&Facts::gather(data_root));
     findings.extend(web_ports::examine());
     format.report(&findings, || print(&findings))?;
-    Ok(if findings::worst(&findings) == State::Fails { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(findings::worst(&findings) != State::Fails)
 }
 
 fn print(findings: &[Finding]) -> std::io::Result<()> {
@@ -40,7 +40,7 @@ fn print(findings: &[Finding]) -> std::io::Result<()> {
     table.flush()?;
     let count = |state: State| findings.iter().filter(|finding| finding.state == state).count();
     let host = nix::unistd::gethostname().unwrap_or_default();
-    println!("\nThese checks are of this machine, {}. For a swarm, add --swarm.", host.display());
+    println!("\nThese checks are of this machine, {}.", host.display());
     match (count(State::Fails), count(State::Warning)) {
         (0, 0) => println!("No problems found."),
         (0, warnings) => println!("No check failed. Warnings: {warnings}."),

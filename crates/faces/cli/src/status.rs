@@ -1,0 +1,206 @@
+//! `skep status`: the whole swarm on one screen, faults first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+use skep_model::overview::{BackupStatus, DataRow, NodeRow, Overview, Tone, each};
+use skep_model::size::format_bytes;
+use skep_model::text::plain;
+use skep_model::usage::Usage;
+
+use crate::api::Api;
+use crate::context::Daemon;
+use crate::format::Format;
+use crate::output::{Line, count};
+
+pub(crate) const EXIT_CODES: &str =
+    "The exit code is 0 if all is well, 2 if there is an alert or a fault, and 1 if the swarm does not answer.";
+const HAS_FAULTS: u8 = 2;
+/// Most rows without a fault in one section.
+const MAX_GOOD_ROWS: usize = 10;
+
+#[derive(Args)]
+pub struct Status {
+    #[command(flatten)]
+    daemon: Daemon,
+    #[command(flatten)]
+    format: Format,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    healthy: bool,
+    alerts: BTreeMap<String, String>,
+    /// All sites, and the other services that are not well.
+    services: Vec<Row>,
+    hosts: Vec<Row>,
+    backups: Vec<Row>,
+    #[serde(skip)]
+    other_services: usize,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    name: String,
+    state: String,
+    tone: Tone,
+    details: String,
+    /// Empty unless something is wrong.
+    problem: String,
+}
+
+impl Status {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        let api = Api::signed_in(&self.daemon).await?;
+        let (overview, sites, backups) =
+            tokio::try_join!(crate::listing::overview(&api), api.get("/skep/sites"), api.get("/skep/backup-status"))?;
+        let report = Report::of(&overview, &sites, &backups);
+        self.format.report_lines(&report, &report.lines())?;
+        Ok(if report.healthy { ExitCode::SUCCESS } else { HAS_FAULTS.into() })
+    }
+}
+
+impl Report {
+    fn of(overview: &Overview, sites: &BTreeMap<String, BTreeSet<String>>, backups: &BackupStatus) -> Self {
+        let mut report = Self::default();
+        for (_, service) in each(&overview.services) {
+            let (urls, tone) =
+                (Vec::from_iter(sites.get(&service.name).into_iter().flatten().cloned()), service.health.tone);
+            if urls.is_empty() && service.ports.is_empty() && tone <= Tone::Good {
+                report.other_services += 1;
+                continue;
+            }
+            let is_preview =
+                each(&overview.stacks).any(|(name, it)| *name == service.stack && !it.preview_of.is_empty());
+            report.services.push(Row {
+                name: service.name.clone(),
+                state: service.health.state.clone(),
+                // A broken branch is no fault of the swarm.
+                tone: if is_preview { Tone::Idle } else { tone },
+                details: if urls.is_empty() { service.ports.clone() } else { urls.join(" ") },
+                problem: if tone > Tone::Good { service.health.summary.clone() } else { String::new() },
+            });
+        }
+        report
+            .hosts
+            .extend(each(&overview.nodes).map(|(id, node)| host(node, overview.usage.get(id).copied().flatten())));
+        report.backups.extend(backups.data.iter().filter(|data| data.kind != "image").map(backup));
+        report.alerts.extend(each(&overview.alerts).map(|(id, text)| (id.clone(), text.clone())));
+        for rows in [&mut report.services, &mut report.hosts, &mut report.backups] {
+            rows.sort_by(|one, other| other.tone.cmp(&one.tone).then(one.name.cmp(&other.name)));
+        }
+        // Data without a backup is shown in yellow, but may be meant so.
+        report.healthy = report.alerts.is_empty()
+            && report.services.iter().chain(&report.hosts).all(|row| row.tone < Tone::Warning)
+            && report.backups.iter().all(|row| row.tone < Tone::Bad);
+        report
+    }
+
+    fn lines(&self) -> Vec<Line> {
+        let mut lines = vec![match (self.healthy, self.alerts.len()) {
+            (true, _) => Line::new(Tone::Good, "No faults and no alerts.", ""),
+            (false, 0) => Line::new(Tone::Warning, "Something is wrong.", " It becomes an alert if it lasts."),
+            (false, alerts) => Line::new(Tone::Bad, &format!("{}:", count(alerts, "alert")), ""),
+        }];
+        lines.extend(self.alerts.values().map(|text| Line::text(&format!("  {text}"))));
+        let mut sections = [
+            ("Sites and services", &self.services, self.other_services),
+            ("Hosts", &self.hosts, 0),
+            ("Backups", &self.backups, 0),
+        ];
+        sections.sort_by_key(|(_, rows, _)| rows.iter().all(|row| row.tone < Tone::Bad));
+        for (title, rows, others) in sections.into_iter().filter(|(_, rows, others)| rows.len() + others > 0) {
+            lines.extend([Line::default(), Line::new(Tone::Idle, title, "")]);
+            lines.extend(self.section(rows, others));
+        }
+        if let Some(worst) = self.services.first().filter(|row| row.tone >= Tone::Warning) {
+            lines.extend([
+                Line::default(),
+                Line::text(&format!("`skep service explain {}` looks for the cause.", worst.name)),
+            ]);
+        }
+        lines
+    }
+
+    /// `others` is the number of good things that have no row.
+    fn section(&self, rows: &[Row], others: usize) -> Vec<Line> {
+        let faults = rows.iter().filter(|row| row.tone > Tone::Good).count();
+        let (shown, hidden) = rows.split_at(rows.len().min(faults + MAX_GOOD_ROWS));
+        let width =
+            |text: fn(&Row) -> &str| shown.iter().map(|row| plain(text(row)).chars().count()).max().unwrap_or(0);
+        let (names, states) = (width(|row| &row.name), width(|row| &row.state));
+        let mut lines = Vec::new();
+        for Row { name, state, tone, details, problem } in shown {
+            lines.push(Line::new(*tone, &format!("  {state:states$}"), &format!("   {name:names$}   {details}")));
+            if !problem.is_empty() && !self.alerts.values().any(|alert| alert.contains(problem)) {
+                lines.push(Line::text(&format!("    {problem}")));
+            }
+        }
+        let rest = hidden.len() + others;
+        let more = if shown.is_empty() { "" } else { " more" };
+        lines.extend((rest > 0).then(|| Line::text(&format!("  {rest}{more} without a fault"))));
+        lines
+    }
+}
+
+fn host(node: &NodeRow, usage: Option<Usage>) -> Row {
+    let share = |used: f64, size: u64| format!("{:.0}% of {}", 100.0 * used / size.max(1) as f64, format_bytes(size));
+    let details = usage.map(|usage| {
+        format!("memory {}, disk {}", share(usage.memory, node.memory.unsigned_abs()), share(usage.disk, node.disk))
+    });
+    let (state, tone) = match (node.state.as_str(), node.availability.as_str()) {
+        ("ready", _) if !node.problem.is_empty() => ("needs attention", Tone::Warning),
+        ("ready", "active") => ("ready", Tone::Good),
+        ("ready", availability) => (availability, Tone::Idle),
+        (state, _) => (state, Tone::Bad),
+    };
+    let details = details.unwrap_or_else(|| "not measured yet".to_owned());
+    Row { name: node.name.clone(), state: state.to_owned(), tone, details, problem: node.problem.clone() }
+}
+
+fn backup(data: &DataRow) -> Row {
+    let tone = match data.protection.as_str() {
+        "protected" => Tone::Good,
+        "failing" => Tone::Bad,
+        "unprotected" => Tone::Warning,
+        _ => Tone::Idle,
+    };
+    let age = crate::time::age(&data.last_backup);
+    Row {
+        name: data.name.clone(),
+        state: data.protection.clone(),
+        tone,
+        details: age.map_or_else(|| "never backed up".to_owned(), |age| format!("backed up {age} ago")),
+        problem: if tone == Tone::Bad { data.note.clone() } else { String::new() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::overview::{Health, ServiceRow};
+
+    use super::*;
+
+    #[test]
+    fn a_fault_comes_first_and_makes_the_swarm_unhealthy() {
+        let service = |name: &str, state: &str, tone| {
+            let health = Health { state: state.into(), tone, summary: "It has a reason.".into() };
+            (name.to_owned(), Some(ServiceRow { name: name.into(), health, ..ServiceRow::default() }))
+        };
+        let mut overview = Overview::default();
+        overview.services.extend([service("db", "running", Tone::Good), service("site", "running", Tone::Good)]);
+        let sites = [("site".to_owned(), ["https://a.test".to_owned()].into())].into();
+        assert!(Report::of(&overview, &sites, &BackupStatus::default()).healthy);
+
+        overview.services.extend([service("worker", "failing", Tone::Bad)]);
+        let report = Report::of(&overview, &sites, &BackupStatus::default());
+        let text = crate::output::joined(&report.lines(), false);
+        let rows =
+            "  failing   worker\n    It has a reason.\n  running   site     https://a.test\n  1 more without a fault\n";
+        assert!(!report.healthy && text.contains(rows), "{text}");
+    }
+}
