@@ -90,6 +90,9 @@ judge() {
     refused=$(sed '/^rebooting/,/^open/d' "$work/orders" | grep -cv ' 201$' || true)
     echo "orders: $(grep -c ' 201$' "$work/orders") acknowledged, $lost of them lost; $refused refused outside reboots"
     ((lost == 0 && refused == 0)) || fail "not every order is there"
+    # Only failed releases and reboots are reasons for an alert.
+    ! skep timeline --kind alert --format '{{.ID}}: {{.Text}}' | grep -E '^(disk|memory|kernel|lookups)-|is degraded' ||
+        fail "there was a false alert"
     awk -v days="$1" -v percent=$LEVEL_PERCENT '
         { for (i = 2; i <= 4; i++) { quarter = int(($1 - 1) * 4 / days) + 1; if ($i > most[quarter, i]) most[quarter, i] = $i } }
         END {

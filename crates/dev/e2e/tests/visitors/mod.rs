@@ -4,5 +4,6 @@ mod alerts;
 mod breakages;
 mod like_compose;
 mod releases;
+mod signals;
 mod site;
 pub(crate) mod timeline;

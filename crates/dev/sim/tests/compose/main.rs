@@ -3,7 +3,9 @@
 mod census;
 mod cost;
 mod data;
+mod faults;
 mod lives;
 mod releases;
 mod swarm;
+mod watched;
 mod website;

@@ -1,0 +1,256 @@
+//! Faults of a shop's first year. Each must raise an alert, and `explain` must name its cause first. The lab tests in
+//! `visitors::signals` show that real measurements reach these decisions.
+
+use std::time::Duration;
+
+use skep_model::access::{Role, Token};
+use skep_model::assignment::TaskReport;
+use skep_model::resource::Resource;
+use skep_model::service::Mode;
+use skep_model::signals::{DomainAnswer, Fill};
+use skep_model::task::{TaskState, TaskStatus};
+use skep_monitor::signals::Watch;
+use skep_store::Change;
+
+use crate::swarm::node_id;
+use crate::watched::{Conditions, DISK_BYTES, Watched, page, shop};
+
+const WEB: &str = "shop_web";
+const OLD_SERVER: [u8; 4] = [198, 51, 100, 7];
+const DAY: Duration = Duration::from_hours(24);
+
+/// Returns the shop some minutes after the fault.
+fn after(minutes: u64, fault: impl FnOnce(&mut Conditions)) -> Watched {
+    let mut shop = Watched::new();
+    assert_eq!(shop.all_alerts, [].into());
+    fault(&mut shop.conditions);
+    shop.pass_minutes(minutes);
+    shop
+}
+
+#[track_caller]
+fn assert_named(shop: &Watched, alert: &str, service: &str, cause: &str) {
+    assert!(shop.alerts.get(alert).is_some_and(|text| text.contains(cause)), "{:#?}", shop.alerts);
+    let explanation = shop.explain(service);
+    let first = explanation.cause().map(|position| &explanation.findings[position].says);
+    assert!(!explanation.as_asked && first.is_some_and(|says| says.contains(cause)), "{explanation:#?}");
+}
+
+#[track_caller]
+fn assert_ends(shop: &mut Watched, minutes: u64) {
+    shop.pass_minutes(minutes);
+    assert_eq!(shop.alerts, [].into());
+    assert!(shop.explain(WEB).as_asked);
+}
+
+#[test]
+fn every_seventh_request_fails_and_only_the_log_knows_why() {
+    let mut shop = after(7, |it| it.failing_request = 7);
+    assert_named(&shop, "task-failing/shop_web", WEB, "Visitors get errors");
+    assert_eq!(shop.explain(WEB).findings[0].advice, "See its output with `skep logs -p shop web`.");
+    shop.conditions.failing_request = 0;
+    assert_ends(&mut shop, 6);
+}
+
+#[test]
+fn a_few_percent_of_errors_count_after_an_hour() {
+    assert_named(
+        &after(61, |it| it.failing_request = 25),
+        "task-failing/shop_web",
+        WEB,
+        "in the last 60 minutes failed",
+    );
+}
+
+#[test]
+fn open_files_leak() {
+    let shop = after(1, |it| it.container.open_files = Fill { used: 1023, limit: 1024 });
+    assert_named(&shop, "task-failing/shop_web", WEB, "1023 open files");
+}
+
+#[test]
+fn a_child_is_killed_for_memory() {
+    let mut shop = after(1, |it| it.container.memory_kills = 1);
+    assert_named(
+        &shop,
+        "task-failing/shop_web",
+        WEB,
+        "killed for lack of memory (1 since its start). Its limit is 64 MiB",
+    );
+    assert_ends(&mut shop, 15);
+}
+
+#[test]
+fn the_database_is_scaled_to_zero() {
+    let mut shop = Watched::new();
+    let db = shop.swarm.view().service_named("shop_db").unwrap();
+    let (service_id, mut spec) = (db.id.clone(), Box::new(db.spec.clone()));
+    spec.mode = Mode::Replicated { replicas: 0 };
+    shop.swarm.commit(vec![Change::SetServiceSpec { service_id, spec }]);
+    shop.conditions.failing_request = 2;
+    shop.pass_minutes(2);
+    assert_named(&shop, "task-failing/shop_web", WEB, "shop_web uses shop_db, which is scaled to 0");
+}
+
+#[test]
+fn the_overlays_port_is_closed() {
+    let mut shop = after(2, |it| it.closed_ports = vec![4789]);
+    assert_named(&shop, "network-closed/swarm", WEB, "port 4789/udp is closed from node1 to node2");
+    shop.conditions.closed_ports.clear();
+    assert_ends(&mut shop, 2);
+}
+
+#[test]
+fn the_backups_of_its_database_fail() {
+    let mut shop = Watched::new();
+    shop.alerts.insert("backup-failed/shop_data".into(), "The key was revoked.".into());
+    assert_named(&shop, "backup-failed/shop_data", WEB, "The key was revoked");
+}
+
+#[test]
+fn a_task_is_killed_every_six_minutes() {
+    let mut shop = Watched::new();
+    for _ in 0..3 {
+        shop.swarm.crash("worker");
+        shop.pass_minutes(6);
+    }
+    assert_named(&shop, "task-failing/shop_worker", "shop_worker", "failed 3 times in the last 60 minutes");
+    assert_ends(&mut shop, 10);
+}
+
+#[test]
+fn a_job_that_is_due_each_minute_hangs() {
+    let mut watched = Watched::new();
+    watched.deploy(&shop("node2"));
+    for minutes in [5, 30] {
+        watched.pass_minutes(minutes);
+        assert_named(&watched, "task-failing/shop_report", "shop_report", "A run of shop_report has taken");
+    }
+}
+
+#[test]
+fn a_worker_exits_with_zero() {
+    let mut shop = Watched::new();
+    let view = shop.swarm.view();
+    let task = view.tasks_of_service(&view.service_named("shop_worker").unwrap().id).next().unwrap();
+    let status = TaskStatus { state: TaskState::Complete, at: shop.swarm.now, ..TaskStatus::default() };
+    shop.swarm.commit(vec![Change::SetTaskStatus(vec![TaskReport { task_id: task.id.clone(), status }])]);
+    shop.pass_minutes(1);
+    assert_named(&shop, "task-failing/shop_worker", "shop_worker", "has exited with code 0");
+}
+
+#[test]
+fn the_hosts_resolver_dies() {
+    let mut shop = after(7, |it| it.has_resolver = false);
+    assert_named(&shop, "lookups-failing/node1", WEB, "DNS fails on node node1");
+    shop.conditions.has_resolver = true;
+    assert_ends(&mut shop, 3);
+}
+
+#[test]
+fn every_answer_takes_six_seconds_also_for_the_next_leader() {
+    let mut shop = after(2, |it| it.page_time = Duration::from_secs(6));
+    for minutes in [0, 1, 90] {
+        shop.pass_minutes(minutes);
+        assert_named(&shop, "task-failing/shop_web", WEB, "has answered in 6.0 s");
+        shop.watch = Watch::default();
+    }
+    shop.conditions.page_time = Duration::from_millis(20);
+    assert_ends(&mut shop, 1);
+}
+
+#[test]
+fn the_limit_of_cpu_is_far_too_low() {
+    let shop = after(2, |it| (it.page_time, it.throttled_share) = (Duration::from_secs(4), 0.8));
+    assert_named(&shop, "task-failing/shop_web", WEB, "of the last minute, by its limit of 0.5 CPUs");
+}
+
+#[test]
+fn a_web_port_is_closed_on_one_host() {
+    let mut shop = after(2, |it| it.closed_ports = vec![80, 443]);
+    assert_named(&shop, "port-closed/node2", WEB, "Port 443 of node node2 is closed");
+    shop.conditions.closed_ports.clear();
+    assert_ends(&mut shop, 2);
+}
+
+#[test]
+fn a_record_names_an_old_server() {
+    for answer in [DomainAnswer::NoAnswer("Connection refused".into()), page(404, "Not found", false)] {
+        let shop = after(2, |it| it.domain.as_mut().unwrap().extend([(OLD_SERVER.into(), answer)]));
+        assert_named(&shop, "task-failing/shop_web", WEB, "its DNS record leads to 198.51.100.7");
+    }
+}
+
+#[test]
+fn a_leader_judges_a_domain_only_by_its_own_earlier_success() {
+    for (next_leader, has_alert) in [(1, true), (2, false)] {
+        let mut shop = after(0, |it| it.domain = Err("it has no address".into()));
+        (shop.watch, shop.leader) = (Watch::default(), node_id(next_leader));
+        shop.pass_minutes(3);
+        assert_eq!(shop.alerts.contains_key("task-failing/shop_web"), has_alert, "node{next_leader}");
+    }
+}
+
+#[test]
+fn no_inodes_are_left() {
+    let shop = after(1, |it| it.host.inodes = Fill { used: 1000, limit: 1000 });
+    assert_named(&shop, "disk-full/node1", "shop_db", "0 inodes are left");
+}
+
+#[test]
+fn a_disk_warns_by_its_time_left_and_again_when_it_is_full() {
+    let mut shop = after(25, |it| it.disk_growth_per_step = DISK_BYTES as f64 / 2.0 / (70.0 * 12.0));
+    assert_named(&shop, "disk-filling/node1", "shop_db", "% full. It may be full in 5");
+    assert!(!shop.alerts.contains_key("disk-full/node1"));
+    shop.pass_minutes(45);
+    assert_named(&shop, "disk-full/node1", "shop_db", "is full");
+}
+
+#[test]
+fn a_host_runs_out_of_memory_or_tracked_connections() {
+    assert_named(
+        &after(7, |it| it.usage.memory = (63_u64 << 30) as f64),
+        "memory-full/node1",
+        WEB,
+        "95% of its 64 GiB",
+    );
+    let shop = after(1, |it| it.host.tracked_connections = Fill { used: 65_000, limit: 65_536 });
+    assert_named(&shop, "kernel-limit/node1", WEB, "65000 tracked connections");
+}
+
+#[test]
+fn only_a_token_that_was_used_warns_before_it_expires() {
+    let mut shop = Watched::new();
+    let now = shop.swarm.now;
+    for (name, days_left, used_at) in [("ci", 10, Some(now)), ("unused", 10, None), ("young", 40, Some(now))] {
+        let token = Token::new(Role::Admin, name.into(), now.minus(DAY * 80), Some(now.plus(DAY * days_left)));
+        shop.swarm.commit(vec![shop.swarm.view().put(Resource::new(name, Token { used_at, ..token }))]);
+    }
+    shop.pass_minutes(1);
+    assert_eq!(Vec::from_iter(shop.alerts.keys()), ["token-ending/ci"]);
+}
+
+#[test]
+fn unusual_but_healthy_surroundings_raise_nothing() {
+    let from_the_start: [fn(&mut Conditions); 5] = [
+        |it| (it.domain, it.closed_ports) = (Err("a private name".into()), vec![80, 443]),
+        |it| it.domain = Ok([(OLD_SERVER.into(), DomainAnswer::NoAnswer("a router without hairpin".into()))].into()),
+        |it| it.has_resolver = false,
+        |it| it.page_time = Duration::from_secs(3),
+        |it| (it.host.pressure.cpu, it.throttled_share) = (100.0, 0.5),
+    ];
+    for surroundings in from_the_start {
+        let mut shop = Watched::with(surroundings);
+        shop.pass_minutes(10);
+        assert_eq!(shop.all_alerts, [].into());
+    }
+    let later: [fn(&mut Conditions); 2] = [
+        |it| {
+            (it.domain, it.closed_ports) = (Ok([(OLD_SERVER.into(), page(403, "Captcha", true))].into()), vec![80, 443])
+        },
+        |it| it.usage.disk += DISK_BYTES as f64 / 3.0,
+    ];
+    for change in later {
+        assert_eq!(after(30, change).all_alerts, [].into());
+    }
+}
