@@ -33,6 +33,7 @@ pub(super) fn measure(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Res
             };
             put("wakeups_per_s", work.switches_since(&before) / seconds);
             put("core_percent", (work.ms - before.ms) / seconds / 10.0);
+            put("anonymous_mib", work.heap_kib / 1024.0);
             put("kib_written", (work.written - before.written) / 1024.0);
         }
     }
