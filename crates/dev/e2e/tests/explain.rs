@@ -61,7 +61,7 @@ fn problems_of_a_service_are_explained() {
     lab.docker(1, "service update --detach --update-delay 4s --args false fine").ok();
     await_words(&lab, "fine", &["Its update is paused with 1 task left to update", "docker service rollback fine"]);
     lab.docker(1, "service rollback --detach fine").ok();
-    lab.await_running("fine", 2);
+    await_words(&lab, "fine", &["Nothing is wrong"]);
     lab.docker(1, "node update --availability drain node2").ok();
     create("there --constraint node.hostname==node2 busybox sleep 1000");
     await_words(&lab, "there", &["there.1 waits for a node", "`node.hostname==node2`", "node2 is drained"]);

@@ -83,7 +83,7 @@ fn words(item: &DiskItem) -> (String, String) {
         Kind::PastLogs => fixed("logs of removed tasks", "go by themselves when room is short"),
         Kind::Images => fixed("images", "old releases go by themselves; your own: docker images, on that host"),
         Kind::BuildCache => fixed("build cache", "docker builder prune, on that host"),
-        Kind::State => fixed("skep's own state", "stays"),
+        Kind::State => fixed("skep's own state", "stays; so do files that were put into its folder by hand"),
         Kind::Outside => fixed("outside skep's data root", "find it there: du -xh / | sort -h | tail"),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
+use skep_api::monitoring::Alert;
 use skep_api::node::Node;
 use skep_model::doctor::{Diagnosis, Exposure, HostCheck};
 use skep_model::overview::Tone;
@@ -73,6 +74,9 @@ impl SwarmDoctor {
             let checked = check_swarm(&api, nodes).await;
             Ok(checked.inspect_err(|error| eprintln!("The swarm was not checked: {error:#}")).unwrap_or(true))
         }))?;
+        if !is_swarm_well {
+            to_stdout(&[Line::default(), Line::new(Tone::Bad, "A check of the swarm has failed.", "")]);
+        }
         Ok(is_host_well.unwrap_or(true) && is_swarm_well)
     }
 }
@@ -90,6 +94,9 @@ async fn check_swarm(api: &Api, mut nodes: Vec<Node>) -> anyhow::Result<bool> {
         nodes.len() <= MAX_HOSTS,
         "with more than {MAX_HOSTS} hosts, run `skep doctor --swarm` and `skep network doctor`"
     );
+    if let Some(fault) = lack_of_leader(&nodes) {
+        return Ok(section("The swarm", &[fault]));
+    }
     let exposed: Vec<Exposure> = api.get("/skep/exposure").await?;
     nodes.sort_by(|one, other| one.description.hostname.cmp(&other.description.hostname));
     let of_hosts = stream::iter(&nodes).map(|node| check_host(api, node)).buffered(PARALLEL_HOSTS).concat().await;
@@ -104,8 +111,27 @@ async fn check_swarm(api: &Api, mut nodes: Vec<Node>) -> anyhow::Result<bool> {
         advice,
     });
     section("What it exposes", &Vec::from_iter(exposed));
+    let alerts: Vec<Alert> = api.get("/skep/alerts").await?;
+    if !alerts.is_empty() {
+        let text = format!("The swarm has {}: see `skep status`.", count(alerts.len(), "open alert"));
+        to_stdout(&[Line::default(), Line::text(&text)]);
+    }
     crate::recovery_copy::warn_if_outdated(api).await;
     Ok(is_well)
+}
+
+/// Without a leader, the checks of the other hosts would all fail for this one reason.
+fn lack_of_leader(nodes: &[Node]) -> Option<Fault> {
+    let managers = || nodes.iter().filter_map(|node| Some((&node.description.hostname, node.manager_status.as_ref()?)));
+    if managers().any(|(_, status)| status.leader) {
+        return None;
+    }
+    let states = Vec::from_iter(managers().map(|(name, status)| format!("{name} ({})", status.reachability)));
+    Some(Fault {
+        fails: true,
+        says: format!("It has no leader. More than half of its managers must be online: {}.", states.join(", ")),
+        advice: "Start the missing hosts, or open the network between them.".to_owned(),
+    })
 }
 
 async fn check_host(api: &Api, node: &Node) -> Vec<Fault> {

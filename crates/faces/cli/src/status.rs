@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
+use skep_api::monitoring::Alert;
 use skep_model::overview::{BackupStatus, DataRow, NodeRow, Overview, Tone, each};
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
@@ -40,6 +41,8 @@ struct Report {
     backups: Vec<Row>,
     #[serde(skip)]
     other_services: usize,
+    #[serde(skip)]
+    lacks_leader: bool,
 }
 
 #[derive(Serialize)]
@@ -49,16 +52,23 @@ struct Row {
     state: String,
     tone: Tone,
     details: String,
-    /// Empty unless something is wrong.
+    /// Empty unless something is or may be wrong.
     problem: String,
 }
 
 impl Status {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         let api = Api::signed_in(&self.daemon).await?;
-        let (overview, sites, backups) =
-            tokio::try_join!(crate::listing::overview(&api), api.get("/skep/sites"), api.get("/skep/backup-status"))?;
-        let report = Report::of(&overview, &sites, &backups);
+        let (overview, sites, backups, alerts) = tokio::try_join!(
+            crate::listing::overview(&api),
+            api.get("/skep/sites"),
+            api.get("/skep/backup-status"),
+            api.get::<Vec<Alert>>("/skep/alerts")
+        )?;
+        let mut report = Report::of(&overview, &sites, &backups);
+        for alert in alerts.iter().filter(|alert| !alert.silenced_until.is_empty()) {
+            report.alerts.entry(alert.id.clone()).and_modify(|text| text.push_str(" (silenced)"));
+        }
         self.format.report_lines(&report, &report.lines())?;
         Ok(if report.healthy { ExitCode::SUCCESS } else { HAS_FAULTS.into() })
     }
@@ -66,7 +76,7 @@ impl Status {
 
 impl Report {
     fn of(overview: &Overview, sites: &BTreeMap<String, BTreeSet<String>>, backups: &BackupStatus) -> Self {
-        let mut report = Self::default();
+        let mut report = Self { lacks_leader: !each(&overview.nodes).any(|(_, node)| node.leader), ..Self::default() };
         for (_, service) in each(&overview.services) {
             let (urls, tone) =
                 (Vec::from_iter(sites.get(&service.name).into_iter().flatten().cloned()), service.health.tone);
@@ -76,13 +86,14 @@ impl Report {
             }
             let is_preview =
                 each(&overview.stacks).any(|(name, it)| *name == service.stack && !it.preview_of.is_empty());
+            let has_news = tone > Tone::Good || service.health.state == "running";
             report.services.push(Row {
                 name: service.name.clone(),
                 state: service.health.state.clone(),
                 // A broken branch is no fault of the swarm.
                 tone: if is_preview { Tone::Idle } else { tone },
                 details: if urls.is_empty() { service.ports.clone() } else { urls.join(" ") },
-                problem: if tone > Tone::Good { service.health.summary.clone() } else { String::new() },
+                problem: if has_news { service.health.summary.clone() } else { String::new() },
             });
         }
         report
@@ -117,7 +128,9 @@ impl Report {
             lines.extend([Line::default(), Line::new(Tone::Idle, title, "")]);
             lines.extend(self.section(rows, others));
         }
-        if let Some(worst) = self.services.first().filter(|row| row.tone >= Tone::Warning) {
+        if self.lacks_leader {
+            lines.extend([Line::default(), Line::text("`skep doctor` names the managers that are missing.")]);
+        } else if let Some(worst) = self.services.first().filter(|row| row.tone >= Tone::Warning) {
             lines.extend([
                 Line::default(),
                 Line::text(&format!("`skep service explain {}` looks for the cause.", worst.name)),
@@ -128,7 +141,8 @@ impl Report {
 
     /// `others` is the number of good things that have no row.
     fn section(&self, rows: &[Row], others: usize) -> Vec<Line> {
-        let faults = rows.iter().filter(|row| row.tone > Tone::Good).count();
+        let faults =
+            rows.iter().rposition(|row| row.tone == Tone::Bad || !row.problem.is_empty()).map_or(0, |last| last + 1);
         let (shown, hidden) = rows.split_at(rows.len().min(faults + MAX_GOOD_ROWS));
         let width =
             |text: fn(&Row) -> &str| shown.iter().map(|row| plain(text(row)).chars().count()).max().unwrap_or(0);
@@ -156,9 +170,11 @@ fn host(node: &NodeRow, usage: Option<Usage>) -> Row {
         ("ready", _) if !node.problem.is_empty() => ("needs attention", Tone::Warning),
         ("ready", "active") => ("ready", Tone::Good),
         ("ready", availability) => (availability, Tone::Idle),
+        ("down", "drain") if node.problem.is_empty() => ("drained and off", Tone::Idle),
         (state, _) => (state, Tone::Bad),
     };
-    let details = details.unwrap_or_else(|| "not measured yet".to_owned());
+    let details =
+        if node.state == "ready" { details.unwrap_or_else(|| "not measured yet".to_owned()) } else { String::new() };
     Row { name: node.name.clone(), state: state.to_owned(), tone, details, problem: node.problem.clone() }
 }
 

@@ -7,6 +7,7 @@ use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::alerts::{ALL_ALERTS, Problems, SentAlerts, Silence};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
+use skep_model::node::Node;
 use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ReplicationRow, ServiceRow, Tone, each};
 use skep_model::settings::{ALERTS_DELAY, Settings};
 use skep_model::signals::Signals;
@@ -31,7 +32,7 @@ pub fn problems(overview: &Overview, certificates: &[Validity], signals: &Signal
     let mut found = Problems::new();
     let mut add = |kind: &str, name: &str, text: String| found.insert(format!("{kind}/{name}"), format!("{text:.500}"));
     for (_, node) in each(&overview.nodes) {
-        if node.state == "down" {
+        if node.state == "down" && !node.problem.is_empty() {
             add("node-down", &node.name, node.problem.clone());
         }
     }
@@ -169,10 +170,23 @@ pub fn new_silence(
     ))
 }
 
-/// Returns the end of the longest silence that covers an alert.
+/// Returns the end of the longest silence that covers an alert, or the dead host that causes it.
 pub fn silenced_until(view: &View, key: &str, now: Timestamp) -> Option<Timestamp> {
-    let covering = view.all::<Silence>().filter(|silence| silence.spec.covers(key));
+    let host = dead_host_behind(view, key).map(|node| node.description.hostname.as_str());
+    let covers = |silence: &Silence| silence.covers(key) || Some(silence.subject.as_str()) == host;
+    let covering = view.all::<Silence>().filter(|silence| covers(silence.spec));
     covering.map(|silence| silence.spec.until).filter(|until| *until > now).max()
+}
+
+/// Returns the host that is down, and has the data which the alert's volume or service needs.
+fn dead_host_behind<'a>(view: &'a View, key: &str) -> Option<&'a Node> {
+    let (kind, name) = key.split_once('/')?;
+    let volumes = match view.service_named(name).filter(|_| kind == "task-failing") {
+        Some(service) => crate::causes::volumes_of(view, service),
+        None => [name.to_owned()].into(),
+    };
+    let homes = volumes.iter().filter_map(|name| view.node(view.get::<Volume>(name)?.status.home.node()?));
+    homes.map(|node| &**node).find(|node| crate::services::is_down(node))
 }
 
 /// Returns the page of the dashboard and the command that show an alert's cause.

@@ -23,7 +23,8 @@ use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use crate::services::row_of_service;
-use crate::signals::table::{DISK_FILLING, DISK_FULL, DOMAIN, Meaning, PORT_CLOSED, SWARM, Subject};
+use crate::signals::table::{DISK_FILLING, DISK_FULL, DOMAIN, Meaning, PORT_CLOSED, SLOW, SWARM, Signal, Subject};
+use crate::signals::way_in::domain_of;
 use crate::signals::{self, Abnormal};
 
 /// Changes within this time before the trouble are mentioned.
@@ -88,17 +89,26 @@ impl<'a> Graph<'a> {
 
     /// Returns what can make the service fail, the deepest first.
     fn causes(&self) -> Vec<Finding> {
-        let is_cause = |abnormal: &Abnormal<'_>| matches!(abnormal.signal.meaning, Meaning::Cause | Meaning::Hint);
-        let (hints, causes): (Vec<_>, Vec<_>) =
-            self.of_hosts().filter(is_cause).partition(|abnormal| abnormal.signal.meaning == Meaning::Hint);
+        let is_cause = |abnormal: &Abnormal<'_>| abnormal.signal.meaning == Meaning::Cause;
         let crosses_hosts = self.hosts.len() > 1 || self.is_site() || self.service.spec.is_on_ingress();
         let of_network = signals::of(self.view, Subject::Swarm, SWARM).filter(|_| crosses_hosts);
-        let mut found = Vec::from_iter(causes.into_iter().chain(of_network).map(|it| finding(Topic::Node, it)));
+        let mut found =
+            Vec::from_iter(self.of_hosts().filter(is_cause).chain(of_network).map(|it| finding(Topic::Node, it)));
         found.extend(self.used.iter().flat_map(|used| self.trouble_of(used)));
         found.extend(self.own_signals().filter(is_cause).map(|abnormal| finding(Topic::Failing, abnormal)));
-        // A busy host explains less than a service's own limit.
-        found.extend(hints.into_iter().map(|abnormal| finding(Topic::Node, abnormal)));
         found
+    }
+
+    fn slowness(&self) -> Option<Abnormal<'a>> {
+        self.own_signals().find(|abnormal| abnormal.signal.kind == SLOW.kind)
+    }
+
+    /// Returns what may be harmless. A busy host explains less than a service's own limit, and only slowness.
+    fn hints(&self) -> Vec<Finding> {
+        let is_hint = |abnormal: &Abnormal<'_>| abnormal.signal.meaning == Meaning::Hint;
+        let own = self.own_signals().filter(is_hint).map(|abnormal| finding(Topic::Failing, abnormal));
+        let of_hosts = self.of_hosts().filter(|abnormal| is_hint(abnormal) && self.slowness().is_some());
+        own.chain(of_hosts.map(|abnormal| finding(Topic::Node, abnormal))).collect()
     }
 
     fn trouble_of(&self, used: &Service) -> Vec<Finding> {
@@ -118,7 +128,10 @@ impl<'a> Graph<'a> {
         if used.spec.mode == (Mode::Replicated { replicas: 0 }) && view.scaled_count(used).is_none() {
             return vec![say("is scaled to 0.", format!("Start it with `docker service scale {name}=1`."))];
         }
-        let of_signals = signals::of(view, Subject::Service, name).filter(|it| it.signal.kind != DOMAIN.kind);
+        let of_signals = signals::of(view, Subject::Service, name);
+        // Its user is not served through its domain, and is not broken by what may be harmless.
+        let may_matter = |signal: &Signal| signal.needs_action() || self.slowness().is_some();
+        let of_signals = of_signals.filter(|it| !it.signal.kind.starts_with(DOMAIN.kind) && may_matter(it.signal));
         let mut found = Vec::from_iter(of_signals.map(|abnormal| Finding {
             advice: abnormal.report.advice.clone(),
             ..say(&format!("has trouble. {}", abnormal.report.says), String::new())
@@ -179,8 +192,12 @@ impl<'a> Graph<'a> {
 }
 
 fn covers_any(name: &str, domains: &BTreeSet<String>) -> bool {
-    let host = |url: &str| url.split("://").last().and_then(|rest| rest.split(':').next()).map(str::to_owned);
-    domains.iter().filter_map(|url| host(url)).any(|host| skep_routes::rule::covers(name, &host))
+    domains.iter().any(|url| skep_routes::rule::covers(name, domain_of(url)))
+}
+
+/// Returns the volumes of a service, and of the services that it uses.
+pub(crate) fn volumes_of(view: &View, service: &Service) -> BTreeSet<String> {
+    Graph::of(view, service, Timestamp::ZERO).volumes
 }
 
 /// Returns the time at which the oldest abnormal signal of a service or its hosts began, or else `now`.
@@ -206,7 +223,9 @@ pub fn explain(
     let domains = crate::stacks::sites(view).remove(&service.spec.name).unwrap_or_default();
     let own = std::mem::replace(&mut explanation.findings, graph.causes());
     explanation.add(own);
-    explanation.add(graph.effects(alerts, &domains));
+    let (hints, effects) = (graph.hints(), graph.effects(alerts, &domains));
+    let in_order = if graph.slowness().is_some() { [hints, effects] } else { [effects, hints] };
+    explanation.add(in_order.into_iter().flatten());
     explanation.as_asked &= explanation.findings.is_empty();
     if !explanation.as_asked {
         explanation.past.extend(graph.changes(changes));
@@ -243,7 +262,11 @@ pub fn add_to_alerts(view: &View, present: &mut Problems, now: Timestamp) {
         let Some(service) = key.strip_prefix("task-failing/").and_then(|name| view.service_named(name)) else {
             continue;
         };
-        let causes = Graph::of(view, service, now).causes();
+        let graph = Graph::of(view, service, now);
+        let mut causes = graph.causes();
+        if graph.slowness().is_some_and(|slow| text.contains(&slow.report.says)) {
+            causes.extend(graph.hints());
+        }
         if let Some(cause) = causes.first().filter(|cause| !text.contains(&cause.says)) {
             *text = format!("{text} Probable cause: {:.400}", cause.says);
         }

@@ -76,7 +76,8 @@ pub fn find(view: &View) -> Vec<Exposure> {
         let advice = match view.settings().misses_second_factor(account.spec) {
             true => "Its user must sign in to the dashboard, which then sets one up.",
             false => {
-                "Set one up in the dashboard, under Profile. `skep settings set dashboard.second-factor=admins` demands it."
+                "Add a second factor in the dashboard, under Profile. \
+                 `skep settings set dashboard.second-factor=admins` demands it."
             }
         };
         found.push(exposure(

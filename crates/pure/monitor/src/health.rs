@@ -237,6 +237,6 @@ pub(crate) fn of_service(
             health("exited", Tone::Idle, "Its tasks have exited with code 0, and the restart policy starts no others.")
         }
         false if row.desired == 0 => health("stopped", Tone::Idle, "No task is wanted."),
-        false => health("running", Tone::Good, ""),
+        false => health("running", Tone::Good, crate::verdict::remark(view, service)),
     }
 }

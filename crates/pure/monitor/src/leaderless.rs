@@ -21,6 +21,9 @@ pub fn doubt_volume(volume: &mut VolumeRow) {
 }
 
 pub fn doubt_overview(overview: &mut Overview) {
+    for node in overview.nodes.values_mut().flatten().filter(|node| node.state == "ready") {
+        "unknown".clone_into(&mut node.state);
+    }
     overview.volumes.values_mut().flatten().for_each(doubt_volume);
     let services = overview.services.values_mut().flatten().map(|row| &mut row.health);
     services.chain(overview.stacks.values_mut().flatten().map(|row| &mut row.health)).for_each(doubt_state);

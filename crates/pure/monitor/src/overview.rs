@@ -1,9 +1,10 @@
 //! Summarizes the swarm's state in rows.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use skep_model::backup::TargetSlot;
-use skep_model::node::Node;
+use skep_model::node::{Availability, Node};
 use skep_model::overview::{NodeRow, Overview, TaskRow};
 use skep_model::task::{Resources, Task, TaskState};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
@@ -16,6 +17,8 @@ use crate::signals::{self, table::Subject};
 use crate::services::{image, is_down, node_of, word};
 pub use crate::services::{mode_word, service_rows, shown_status};
 
+/// Time for which a drained node may be down.
+const MAINTENANCE: Duration = Duration::from_hours(1);
 /// Most tasks in an overview with a focus.
 const MAX_FOCUSED_TASKS: usize = 5000;
 
@@ -45,7 +48,7 @@ pub fn listing(view: &View, leader: Option<&NodeId>, metrics: &Metrics, listed: 
         .for_each(|id| *unlisted_by_node.entry(id).or_default() += 1);
     let nodes = view.nodes().map(|node| {
         let unlisted_tasks = unlisted_by_node.get(&node.id).copied().unwrap_or(0);
-        (node.id.to_string(), Some(NodeRow { unlisted_tasks, ..node_row(view, node, leader, metrics, listed) }))
+        (node.id.to_string(), Some(NodeRow { unlisted_tasks, ..node_row(view, node, leader, metrics, listed, now) }))
     });
     let of_tasks = tasks.iter().filter_map(|task| Some((task.node_id.as_ref()?, task.id.as_str())));
     let measured = view.nodes().map(|node| (&node.id, node.id.as_str())).chain(of_tasks);
@@ -99,7 +102,14 @@ fn choose<'a>(view: &'a View, listed: Listed) -> (Vec<&'a Task>, Vec<&'a Task>) 
     (chosen, unlisted)
 }
 
-fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics, listed: Listed) -> NodeRow {
+fn node_row(
+    view: &View,
+    node: &Node,
+    leader: Option<&NodeId>,
+    metrics: &Metrics,
+    listed: Listed,
+    now: Timestamp,
+) -> NodeRow {
     let tasks = view.tasks_of_node(&node.id).take_while(|_| listed != Listed::Nothing);
     let tasks = tasks.filter(|task| !task.status.state.is_terminal());
     let reserved: Vec<Resources> = tasks.map(|task| task.spec.reserved()).collect();
@@ -118,13 +128,15 @@ fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics
         reserved_memory: reserved.iter().map(|it| it.memory_bytes).fold(0, i64::saturating_add),
         unlisted_tasks: 0,
         labels: node.spec.labels.clone(),
-        problem: node_problem(view, node),
+        problem: node_problem(view, node, now),
     }
 }
 
-fn node_problem(view: &View, node: &Node) -> String {
+fn node_problem(view: &View, node: &Node, now: Timestamp) -> String {
     let name = &node.description.hostname;
-    if is_down(node) {
+    if is_down(node) && node.spec.availability == Availability::Drain && now.since(node.status.since) < MAINTENANCE {
+        String::new()
+    } else if is_down(node) {
         format!("Node {name} is down: {}.", node.status.message)
     } else if skep_model::disk::is_nearly_full(node) {
         format!("Node {name} gets no new tasks: its disk is nearly full.")

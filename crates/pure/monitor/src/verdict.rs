@@ -61,6 +61,13 @@ pub(crate) fn of_signals(view: &View, service: &Service) -> Option<Health> {
     Some(Health { state: "degraded".to_owned(), tone: Tone::Warning, summary: abnormal.report.says.clone() })
 }
 
+/// Returns what the owner should know of a site that runs; usually nothing.
+pub(crate) fn remark(view: &View, service: &Service) -> String {
+    let mut abnormal = signals::of(view, Subject::Service, &service.spec.name);
+    let unknown = abnormal.find(|it| it.signal.kind == signals::table::DOMAIN_UNKNOWN.kind);
+    unknown.map(|it| it.report.says.clone()).unwrap_or_default()
+}
+
 /// Returns the state of a service whose visitors get a browser's warning.
 pub(crate) fn of_certificates(view: &View, service: &Service) -> Option<Health> {
     view.verdict(&service.id)?;

@@ -106,9 +106,13 @@ fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
         None if resolver == Issuer::Local.name() => return Some(Issuer::Local),
         None => settings.resolvers.get(DEFAULT).map_or(Some(&public), Option::as_ref)?,
     };
-    let is_private =
-        name.parse::<IpAddr>().is_ok() || name.rsplit_once('.').is_none_or(|(_, top)| PRIVATE_DOMAINS.contains(&top));
-    Some(if is_private && chosen.directory == public.directory { Issuer::Local } else { Issuer::Acme(chosen.clone()) })
+    let is_local = is_private(name) && chosen.directory == public.directory;
+    Some(if is_local { Issuer::Local } else { Issuer::Acme(chosen.clone()) })
+}
+
+/// Whether the public DNS cannot have this name.
+pub fn is_private(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || name.rsplit_once('.').is_none_or(|(_, top)| PRIVATE_DOMAINS.contains(&top))
 }
 
 /// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one (half, if

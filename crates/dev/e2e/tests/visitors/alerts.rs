@@ -107,4 +107,6 @@ fn nothing_is_green_without_a_quorum() {
     shell.lab.lab(&["kill", "node2"]).ok();
     in_time(&shell, "skep stack ls", "unknown");
     in_time(&shell, "skep service explain shop_web", "no leader");
+    in_time(&shell, "skep status || true", "unknown   node2");
+    in_time(&shell, "skep doctor || true", "More than half of its managers must be online");
 }

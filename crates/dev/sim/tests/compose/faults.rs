@@ -3,12 +3,16 @@
 
 use std::time::Duration;
 
+use skep_control::membership;
 use skep_model::access::{Role, Token};
+use skep_model::alerts::Silence;
 use skep_model::assignment::TaskReport;
+use skep_model::node::{Availability, NodeSpec};
 use skep_model::resource::Resource;
 use skep_model::service::Mode;
 use skep_model::signals::{DomainAnswer, Fill};
 use skep_model::task::{TaskState, TaskStatus};
+use skep_monitor::alerts::silenced_until;
 use skep_monitor::signals::Watch;
 use skep_store::Change;
 
@@ -168,7 +172,7 @@ fn the_limit_of_cpu_is_far_too_low() {
 #[test]
 fn a_web_port_is_closed_on_one_host() {
     let mut shop = after(2, |it| it.closed_ports = vec![80, 443]);
-    assert_named(&shop, "port-closed/node2", WEB, "Port 443 of node node2 is closed");
+    assert_named(&shop, "port-closed/node2", WEB, "Ports 80 and 443 of node node2 are closed");
     shop.conditions.closed_ports.clear();
     assert_ends(&mut shop, 2);
 }
@@ -189,6 +193,61 @@ fn a_leader_judges_a_domain_only_by_its_own_earlier_success() {
         shop.pass_minutes(3);
         assert_eq!(shop.alerts.contains_key("task-failing/shop_web"), has_alert, "node{next_leader}");
     }
+}
+
+#[test]
+fn a_public_domain_without_a_record_is_explained_and_sends_no_alert() {
+    let mut watched = Watched::with(|it| it.domain = Err("it has no DNS record".into()));
+    assert!(watched.explain(WEB).as_asked, "shop.test is a private name");
+    let mut compose = shop("node1");
+    compose["services"]["web"]["deploy"]["labels"]["skep.http"] = "http://shop.example.com".into();
+    watched.deploy(&compose);
+    watched.all_alerts.clear();
+    watched.pass_minutes(2);
+    assert_eq!(watched.explain(WEB).findings[0].says, "The managers find no DNS record of http://shop.example.com.");
+    assert_eq!(watched.all_alerts, [].into());
+}
+
+#[test]
+fn a_busy_host_explains_only_slowness() {
+    let mut shop = after(2, |it| (it.host.pressure.cpu, it.page_time) = (100.0, Duration::from_secs(4)));
+    assert_named(&shop, "task-failing/shop_web", WEB, "waited for the CPU");
+    assert!(shop.explain("shop_db").as_asked);
+    shop.conditions.failing_request = 1;
+    shop.pass_minutes(2);
+    assert_named(&shop, "task-failing/shop_web", WEB, "Visitors get errors");
+    assert!(!shop.alerts["task-failing/shop_web"].contains("CPU"), "{:#?}", shop.alerts);
+}
+
+fn kill(shop: &mut Watched, node: u8) {
+    let change = membership::down(shop.swarm.view(), &node_id(node), "heartbeat failure", shop.swarm.now);
+    shop.swarm.commit(Vec::from_iter(change));
+}
+
+#[test]
+fn a_drained_host_may_be_off_for_an_hour() {
+    let mut shop = Watched::new();
+    let node = shop.swarm.view().node(&node_id(3)).unwrap().clone();
+    let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+    shop.swarm.commit(vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]);
+    kill(&mut shop, 3);
+    shop.pass_minutes(2);
+    assert_eq!(shop.all_alerts, [].into());
+    shop.swarm.pass(Duration::from_hours(1));
+    shop.pass_minutes(1);
+    assert!(shop.alerts.contains_key("node-down/node3"), "{:#?}", shop.alerts);
+}
+
+#[test]
+fn the_silence_of_a_dead_host_covers_what_needs_its_data() {
+    let mut shop = Watched::new();
+    let silence = Silence { subject: "node1".into(), until: shop.swarm.now.plus(DAY) };
+    shop.swarm.commit(vec![shop.swarm.view().put(Resource::new("node1", silence))]);
+    let keys = ["volume-waiting/shop_data", "task-failing/shop_web", "node-down/node2"];
+    let silenced = |shop: &Watched| keys.map(|key| silenced_until(shop.swarm.view(), key, shop.swarm.now).is_some());
+    assert_eq!(silenced(&shop), [false; 3]);
+    kill(&mut shop, 1);
+    assert_eq!(silenced(&shop), [true, true, false]);
 }
 
 #[test]

@@ -11,12 +11,14 @@ fn stack_of<'a>(view: &'a View, service: &Service) -> Option<Stored<'a, Stack>> 
     view.get::<Stack>(service.spec.labels.get(STACK_LABEL)?)
 }
 
-/// Returns the service's completed rollback, unless a deploy has succeeded since. The service then runs as asked.
+/// Returns the service's completed rollback after a failure, unless a deploy has succeeded since. After that, and after
+/// a rollback on request, the service runs as asked.
 pub fn standing_rollback<'a>(view: &View, service: &'a Service) -> Option<&'a UpdateStatus> {
     let update = service.update_status.as_ref().filter(|update| update.state == UpdateState::RollbackCompleted)?;
     let mut deploys = stack_of(view, service).into_iter().flat_map(|stack| stack.status.ended.values());
     let is_settled = deploys.any(|ended| ended.outcome == Outcome::Deployed && ended.at > update.started_at);
-    (!is_settled).then_some(update)
+    // Only a rollback on request keeps the spec that it has left.
+    (!is_settled && service.previous_spec.is_none()).then_some(update)
 }
 
 /// Whether the service is a job of a revision that was rolled back, after a failure or on request. It keeps that spec,

@@ -348,12 +348,14 @@ impl<'a> ServiceContext<'a> {
                     "it has used up its {}",
                     count(usize::try_from(policy.max_attempts).unwrap_or(usize::MAX), "restart attempt")
                 ),
+                // The leader has yet to replace the task.
+                _ if self.service.update_status.is_none() => String::new(),
                 _ => "the update stopped there".to_owned(),
             };
-            says = format!(
-                "{says} {} not started again: {why}.",
-                if given_up == 1 { "It is".to_owned() } else { format!("{given_up} of them are") }
-            );
+            if !why.is_empty() {
+                let subject = if given_up == 1 { "It is".to_owned() } else { format!("{given_up} of them are") };
+                says = format!("{says} {subject} not started again: {why}.");
+            }
         }
         if has_succeeded && given_up == slots.len() {
             return finding(topic, says, format!("Run it again with `docker service update --force {name}`."));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_model::ServiceId;
 use skep_model::explain::{Build, Explanation, Listener, ProbedContainer, TaskProbeReport};
 use skep_model::node::Availability;
-use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig};
+use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateState, UpdateStatus};
 use skep_model::task::{Mount, Placement};
 
 use super::probes::{self, Answers};
@@ -130,10 +130,25 @@ fn a_rollback_is_not_blamed_on_a_failure_that_was_long_over() {
     world.pass(Duration::from_mins(1));
     world.exit(&world.running(&web)[0].id, 3);
     world.pass(Duration::from_mins(10));
-    world.roll_back_service(&web);
+    let (state, message) = (UpdateState::RollbackStarted, "rollback of the stack".to_owned());
+    let status = UpdateStatus { state, started_at: world.now, completed_at: None, message };
+    world.apply(vec![skep_store::Change::RollbackService { service_id: web.clone(), status, automatic: true }]);
     world.pass(Duration::from_mins(1));
     let told = explain(&world, &web);
     assert!(cause(&told).contains("was rolled back") && !cause(&told).contains("had failed"), "{told:?}");
+}
+
+#[test]
+fn a_rollback_on_request_is_no_fault() {
+    let mut world = World::new(2);
+    let web = world.create("web", |_| ());
+    world.settle();
+    world.update(&web, |spec| spec.task.container.image = "new".into());
+    world.pass(Duration::from_mins(1));
+    world.roll_back_service(&web);
+    world.pass(Duration::from_mins(1));
+    let told = explain(&world, &web);
+    assert!(told.as_asked, "{told:?}");
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn long_run(round: &mut Round<'_>, service: &Service) {
     let lasted = round.now.since(running.started_at);
     if lasted > SHORTEST_LONG_RUN.max(longest * TIMES_THE_LONGEST_RUN) {
         let (lasted, longest) = (in_words(lasted), in_words(longest.max(Duration::from_secs(1))));
-        let says = format!("A run of {name} has taken {lasted} so far. Earlier ones took at most {longest}.");
+        let says = format!("A run of {name} has taken over {lasted}. Earlier ones took at most {longest}.");
         round.raise(LONG_RUN, name, &says, &see_logs(service));
     }
 }

@@ -16,7 +16,7 @@ pub enum Subject {
 pub enum Meaning {
     /// It can make a service fail.
     Cause,
-    /// It can make a service slow, and is harmless otherwise. Only `explain` reports it.
+    /// It may be harmless, so it raises no alert. `explain` reports it after the faults.
     Hint,
     /// The service does not do its work as it used to.
     Symptom,
@@ -82,8 +82,10 @@ signals! {
     SLOW: "slow", Service, Symptom,
         "its checked page takes a second and four times as long as usual, or half of all requests take 1.2 seconds";
     DOMAIN: "domain", Service, Symptom, "a DNS record of its domain does not lead to the swarm, and all once did";
+    DOMAIN_UNKNOWN: "domain-unknown", Service, Hint,
+        "a public domain has no DNS record, and has never led to the swarm";
     TOKEN_ENDING: "token-ending", Token, Forecast,
-        "a token that was used has less than 14 days and a quarter of its life left, or ended within a week";
+        "a used token of more than a week has under 14 days and a quarter of its life left, or ended within a week";
 }
 
 #[cfg(test)]

@@ -14,10 +14,11 @@ use skep_model::node::{Node, NodeState};
 use skep_model::settings::ALERTS_CHECK_NETWORK;
 use skep_model::signals::{DomainAnswer, host_mark};
 use skep_model::{NodeId, Timestamp};
+use skep_routes::certificates::is_private;
 use skep_store::View;
 
 use super::Round;
-use super::table::{DOMAIN, NETWORK_CLOSED, PORT_CLOSED, SWARM};
+use super::table::{DOMAIN, DOMAIN_UNKNOWN, NETWORK_CLOSED, PORT_CLOSED, SWARM};
 
 /// Time between two calls of [`WayIn::plan`]. A test that has failed once is repeated after it.
 pub const STEP: Duration = Duration::from_secs(15);
@@ -94,6 +95,18 @@ impl Test {
             _ => Outcome::Fails(&self.reason),
         }
     }
+}
+
+impl Site {
+    fn has_no_record(&self) -> bool {
+        self.addresses.is_empty() && matches!(self.test.outcome(), Outcome::Fails(_))
+    }
+}
+
+/// `url` has no path.
+pub(crate) fn domain_of(url: &str) -> &str {
+    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
+    authority.split_once(':').map_or(authority, |(domain, _)| domain)
 }
 
 /// The domains of a rehearsal lead to production.
@@ -206,7 +219,15 @@ impl WayIn {
         for (url, services) in sites(view) {
             let site = self.sites.get(&url);
             let own_success = site.is_some_and(|site| site.was_reached).then_some(leader);
-            let Some(reached_by) = own_success.or(round.before.reached.get(&url)) else { continue };
+            let Some(reached_by) = own_success.or(round.before.reached.get(&url)) else {
+                if site.is_some_and(Site::has_no_record) && !is_private(domain_of(&url)) {
+                    let says = format!("The managers find no DNS record of {url}.");
+                    let advice =
+                        "Unless only your own network knows this name, add a record with the hosts' addresses.";
+                    services.iter().for_each(|service| round.raise(DOMAIN_UNKNOWN, service, &says, advice));
+                }
+                continue;
+            };
             for service in &services {
                 match site.map_or(Outcome::Unknown, |site| site.test.outcome()) {
                     Outcome::Unknown => round.keep(&[DOMAIN], service),
@@ -235,6 +256,7 @@ impl WayIn {
             return;
         }
         let has_visitors = is_named || round.metrics.traffic.has_had_requests(&node.id);
+        let mut closed = Vec::new();
         for ((_, port), test) in self.ports.iter().filter(|((host, _), _)| host == name) {
             let closed_at = test.passed_at.or(round.earlier(PORT_CLOSED, name).map(|report| report.since));
             let was_open = closed_at.is_some_and(|time| round.now.since(time) < OPEN_PORT_MEMORY);
@@ -242,12 +264,16 @@ impl WayIn {
             match test.outcome() {
                 Outcome::Unknown => round.keep(&[PORT_CLOSED], name),
                 Outcome::Fails(reason) if was_open || (has_visitors && is_open_elsewhere) => {
-                    let says = format!("Port {port} of node {name} is closed to the other hosts ({reason}).");
-                    let advice = format!("Open {port}/tcp in its firewall, and in that of its provider.");
-                    round.raise(PORT_CLOSED, name, &says, &advice);
+                    closed.push((port, reason))
                 }
                 Outcome::Passes | Outcome::Fails(_) => {}
             }
+        }
+        if let Some((_, reason)) = closed.first() {
+            let ports = Vec::from_iter(closed.iter().map(|(port, _)| port.to_string())).join(" and ");
+            let (noun, verb) = if closed.len() == 1 { ("Port", "is") } else { ("Ports", "are") };
+            let says = format!("{noun} {ports} of node {name} {verb} closed to the other hosts ({reason}).");
+            round.raise(PORT_CLOSED, name, &says, &format!("Open TCP {ports} in its firewall and its provider's."));
         }
     }
 }
