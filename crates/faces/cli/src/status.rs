@@ -204,7 +204,8 @@ mod tests {
     #[test]
     fn a_fault_comes_first_and_makes_the_swarm_unhealthy() {
         let service = |name: &str, state: &str, tone| {
-            let health = Health { state: state.into(), tone, summary: "It has a reason.".into() };
+            let summary = if tone == Tone::Good { "" } else { "It has a reason." };
+            let health = Health { state: state.into(), tone, summary: summary.into() };
             (name.to_owned(), Some(ServiceRow { name: name.into(), health, ..ServiceRow::default() }))
         };
         let mut overview = Overview::default();

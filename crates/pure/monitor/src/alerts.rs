@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
-use skep_model::alerts::{ALL_ALERTS, Problems, SentAlerts, Silence};
+use skep_model::alerts::{Problems, SentAlerts};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
-use skep_model::node::Node;
 use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ReplicationRow, ServiceRow, Tone, each};
 use skep_model::settings::{ALERTS_DELAY, Settings};
 use skep_model::signals::Signals;
-use skep_model::timeline::RETENTION;
-use skep_model::volume::Volume;
 use skep_store::View;
 
 use crate::signals::table::Subject;
@@ -142,51 +139,6 @@ fn of_service(overview: &Overview, service: &ServiceRow) -> Option<String> {
         _ if *tone == Tone::Busy => overview.alerts.get(&format!("task-failing/{name}")).cloned().flatten(),
         _ => None,
     }
-}
-
-/// Refuses a subject that names nothing, because a mistyped one would silence nothing.
-pub fn new_silence(
-    view: &View,
-    present: &Problems,
-    subject: String,
-    time: Duration,
-    now: Timestamp,
-) -> Result<Silence, String> {
-    if time.is_zero() || time > RETENTION {
-        return Err("a silence lasts from one second to 30 days".to_owned());
-    }
-    let name = subject.rsplit('/').next().unwrap_or_default();
-    let exists = crate::stacks::exists(view, name)
-        || view.service_named(name).is_some()
-        || view.get::<Volume>(name).is_some()
-        || view.nodes().any(|node| node.description.hostname == name);
-    let silence = Silence { subject, until: now.plus(time).whole_seconds() };
-    if exists || silence.subject == ALL_ALERTS || present.keys().any(|key| silence.covers(key)) {
-        return Ok(silence);
-    }
-    Err(format!(
-        "{:.100} is no stack, service, node, volume or present alert: see `skep alert ls`, or silence {ALL_ALERTS}",
-        silence.subject
-    ))
-}
-
-/// Returns the end of the longest silence that covers an alert, or the dead host that causes it.
-pub fn silenced_until(view: &View, key: &str, now: Timestamp) -> Option<Timestamp> {
-    let host = dead_host_behind(view, key).map(|node| node.description.hostname.as_str());
-    let covers = |silence: &Silence| silence.covers(key) || Some(silence.subject.as_str()) == host;
-    let covering = view.all::<Silence>().filter(|silence| covers(silence.spec));
-    covering.map(|silence| silence.spec.until).filter(|until| *until > now).max()
-}
-
-/// Returns the host that is down, and has the data which the alert's volume or service needs.
-fn dead_host_behind<'a>(view: &'a View, key: &str) -> Option<&'a Node> {
-    let (kind, name) = key.split_once('/')?;
-    let volumes = match view.service_named(name).filter(|_| kind == "task-failing") {
-        Some(service) => crate::causes::volumes_of(view, service),
-        None => [name.to_owned()].into(),
-    };
-    let homes = volumes.iter().filter_map(|name| view.node(view.get::<Volume>(name)?.status.home.node()?));
-    homes.map(|node| &**node).find(|node| crate::services::is_down(node))
 }
 
 /// Returns the page of the dashboard and the command that show an alert's cause.

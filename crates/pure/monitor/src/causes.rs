@@ -24,8 +24,8 @@ use skep_store::View;
 
 use crate::services::row_of_service;
 use crate::signals::table::{DISK_FILLING, DISK_FULL, DOMAIN, Meaning, PORT_CLOSED, SLOW, SWARM, Signal, Subject};
-use crate::signals::way_in::domain_of;
 use crate::signals::{self, Abnormal};
+use crate::urls::domain_of;
 
 /// Changes within this time before the trouble are mentioned.
 pub const RECENT_CHANGES: Duration = Duration::from_hours(1);
@@ -220,7 +220,7 @@ pub fn explain(
         return;
     }
     let graph = Graph::of(view, service, now);
-    let domains = crate::stacks::sites(view).remove(&service.spec.name).unwrap_or_default();
+    let domains = crate::urls::sites(view).remove(&service.spec.name).unwrap_or_default();
     let own = std::mem::replace(&mut explanation.findings, graph.causes());
     explanation.add(own);
     let (hints, effects) = (graph.hints(), graph.effects(alerts, &domains));

@@ -110,8 +110,8 @@ impl History {
         Chart { start: first * step, step, points: (first..=now / step).map(sum).collect() }
     }
 
-    /// Returns the means of the series `name` and all series `name.*` during a time, each with its seconds. Every moment
-    /// comes from the ring with the shortest step that has it.
+    /// Returns the means of the series `name` and all series `name.*` during a time, each with its seconds. Every
+    /// moment comes from the ring with the shortest step that has it.
     pub(crate) fn points(&self, name: &str, during: Range<u64>) -> impl Iterator<Item = (u64, Usage)> {
         let named = self.recent.range(name.to_owned()..format!("{name}/"));
         let fitting = named.filter(move |(own, _)| own.len() == name.len() || own[name.len()..].starts_with('.'));

@@ -30,9 +30,11 @@ pub mod search;
 pub mod sentences;
 mod services;
 pub mod signals;
+pub mod silences;
 pub mod stacks;
 pub mod timeline;
 mod traffic;
+pub mod urls;
 mod verdict;
 pub mod volumes;
 

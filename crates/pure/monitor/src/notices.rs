@@ -98,7 +98,7 @@ impl Notifier {
             return Vec::new();
         }
         let mut audible = alerts.firing().clone();
-        audible.retain(|key, _| self.outages.is_told(key) || crate::alerts::silenced_until(view, key, now).is_none());
+        audible.retain(|key, _| self.outages.is_told(key) || crate::silences::silenced_until(view, key, now).is_none());
         let held_until = self.outages.update(&audible, alerts.is_one_starting(), settings.duration(ALERTS_DELAY), now);
         self.next_change = self.next_change.into_iter().chain(held_until).min();
         let (of_manager, of_swarm) = self.outages.told().into_iter().partition(|(key, _)| key == NO_LEADER);

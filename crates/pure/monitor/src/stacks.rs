@@ -23,9 +23,10 @@ use skep_store::View;
 pub use self::detail::detail;
 pub use self::explain::{explain_absent, explain_deploy};
 pub use self::history::{diff, history};
-pub use self::sites::{judge_domain, sites};
+pub use self::sites::judge_domain;
 use crate::health::{self, health};
 use crate::services::service_rows;
+use crate::urls::sites;
 
 /// A service with its row.
 type Member<'a> = (&'a Service, ServiceRow);

@@ -164,7 +164,7 @@ pub(crate) async fn announce(node: Node, deploy: TimelineEntry) {
     let (settings, key) = (view.settings(), format!("deploy/{}", deploy.subject));
     if !settings.is_on(skep_model::settings::ALERTS_DEPLOYS)
         || view.is_passive()
-        || skep_monitor::alerts::silenced_until(&view, &key, now()).is_some()
+        || skep_monitor::silences::silenced_until(&view, &key, now()).is_some()
     {
         return;
     }

@@ -12,8 +12,8 @@ use skep_model::resource::Resource;
 use skep_model::service::Mode;
 use skep_model::signals::{DomainAnswer, Fill};
 use skep_model::task::{TaskState, TaskStatus};
-use skep_monitor::alerts::silenced_until;
 use skep_monitor::signals::Watch;
+use skep_monitor::silences::silenced_until;
 use skep_store::Change;
 
 use crate::swarm::node_id;

@@ -10,7 +10,8 @@ use skep_model::alerts::Silence;
 use skep_model::error::sentence;
 use skep_model::resource::{Resource, ResourceKey};
 use skep_model::settings::ALERTS_HEARTBEAT;
-use skep_monitor::alerts::{cause_of, silenced_until};
+use skep_monitor::alerts::cause_of;
+use skep_monitor::silences::silenced_until;
 use skep_os::clock::now;
 use skep_telemetry::notify::{Channel, Message, heartbeat};
 
@@ -55,7 +56,7 @@ async fn silence(
     OwnJson(new): OwnJson<NewSilence>,
 ) -> Result<Json<SilenceRow>> {
     let present = state.observer().alerts.borrow().clone();
-    let silence = skep_monitor::alerts::new_silence(
+    let silence = skep_monitor::silences::new_silence(
         &state.node().view()?,
         &present,
         new.subject,

@@ -1,4 +1,4 @@
-//! The small part of the network diagnosis that the leader repeats by itself: the proxy's ports and the overlays' ports.
+//! The small part of the network diagnosis that the leader repeats by itself: the ports of proxies and overlays.
 
 use std::collections::{BTreeMap, BTreeSet};
 

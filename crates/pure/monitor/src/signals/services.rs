@@ -104,7 +104,8 @@ fn exited(round: &mut Round<'_>, service: &Service) {
 
 /// Whether another service of its stack waits for its completion.
 fn is_awaited(round: &Round<'_>, service: &Service) -> bool {
-    let revisions = round.view.revisions(crate::services::stack_of(service));
+    let Some(stack) = service.spec.labels.get(skep_model::STACK_LABEL) else { return false };
+    let revisions = round.view.revisions(stack);
     let mut gates = revisions.iter().flat_map(|it| it.content.services.values()).flat_map(|entry| &entry.gates);
     gates.any(|gate| gate.service == service.spec.name && gate.condition == skep_model::stack::Condition::Completed)
 }

@@ -52,8 +52,8 @@ pub(super) struct Excess {
 }
 
 impl Rule {
-    /// `count` takes seconds since 1970, and no long window begins before `during`. The limit is lower for a signal that
-    /// `was_abnormal`, so that it does not flap.
+    /// `count` takes seconds since 1970, and no long window begins before `during`. The limit is lower for a signal
+    /// that `was_abnormal`, so that it does not flap.
     pub(super) fn excess(
         &self,
         count: impl Fn(Range<u64>) -> Events,

@@ -1,8 +1,8 @@
 //! Plans and judges the leader's tests of the way in: the DNS records of domains, the proxy's ports, and the paths
 //! between hosts.
 //!
-//! A CDN, a balancer or a private name can make any of these tests fail while visitors are served. So a failed test is a
-//! signal only where something shows that it should pass, such as an earlier success.
+//! A CDN, a balancer or a private name can make any of these tests fail while visitors are served. So a failed test is
+//! a signal only where something shows that it should pass, such as an earlier success.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,6 +19,7 @@ use skep_store::View;
 
 use super::Round;
 use super::table::{DOMAIN, DOMAIN_UNKNOWN, NETWORK_CLOSED, PORT_CLOSED, SWARM};
+use crate::urls::domain_of;
 
 /// Time between two calls of [`WayIn::plan`]. A test that has failed once is repeated after it.
 pub const STEP: Duration = Duration::from_secs(15);
@@ -103,12 +104,6 @@ impl Site {
     }
 }
 
-/// `url` has no path.
-pub(crate) fn domain_of(url: &str) -> &str {
-    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
-    authority.split_once(':').map_or(authority, |(domain, _)| domain)
-}
-
 /// The domains of a rehearsal lead to production.
 fn is_on(view: &View) -> bool {
     view.settings().is_on(ALERTS_CHECK_NETWORK) && !view.is_passive()
@@ -117,7 +112,7 @@ fn is_on(view: &View) -> bool {
 /// Returns the URLs of all sites but previews, each with the names of its services.
 fn sites(view: &View) -> BTreeMap<String, Vec<String>> {
     let mut services_by_url = BTreeMap::<String, Vec<String>>::new();
-    for (name, urls) in crate::stacks::sites(view) {
+    for (name, urls) in crate::urls::sites(view) {
         if view.service_named(&name).is_some_and(|service| view.preview_with(&service.spec).is_none()) {
             urls.into_iter().for_each(|url| services_by_url.entry(url).or_default().push(name.clone()));
         }

@@ -1,28 +1,14 @@
-//! The addresses at which the proxy serves services.
+//! The routes of a service as rows, and whether a domain leads to the swarm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use skep_control::routing::Routing;
 use skep_model::overview::RouteRow;
-use skep_routes::config::{Config, Router, Traffic};
+use skep_routes::config::{Config, Router};
 use skep_store::View;
 
 use crate::health::stopped;
-
-/// Returns the URLs of services by their names. A host that has HTTPS is listed only with that.
-pub fn sites(view: &View) -> BTreeMap<String, BTreeSet<String>> {
-    let routing = Routing::of(view);
-    let config = routing.config(view);
-    let mut routers = Vec::from_iter(&config.routers);
-    routers.sort_by_key(|router| (&router.owner, &router.rule_text, rank(config, router)));
-    routers.dedup_by(|next, first| next.owner == first.owner && next.rule_text == first.rule_text);
-    let mut sites: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for router in routers {
-        sites.entry(router.owner.clone()).or_default().extend(url(config, router));
-    }
-    sites
-}
+use crate::urls::{rank, url};
 
 /// A rule that is served on several entry points has one row, with the HTTPS address if there is one.
 pub(super) fn routes(config: &Config, service: &str) -> Vec<RouteRow> {
@@ -37,26 +23,6 @@ pub(super) fn routes(config: &Config, service: &str) -> Vec<RouteRow> {
         problem: if router.service.is_some() { String::new() } else { problem.clone() },
     };
     routers.into_iter().map(describe).collect()
-}
-
-/// HTTPS comes first, and its usual port: a router with TLS and without entry points is on all ports.
-fn rank(config: &Config, router: &Router) -> (bool, bool) {
-    let port = config.settings.entry_points.get(&router.entry_point).map(|listen| listen.address.port());
-    (router.traffic != Traffic::Https, port != Some(443))
-}
-
-fn url(config: &Config, router: &Router) -> Option<String> {
-    let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-    let host =
-        router.rule.hosts().find(|host| host.starts_with(char::is_alphanumeric) && host.chars().all(is_in_name))?;
-    let port = config.settings.entry_points.get(&router.entry_point)?.address.port();
-    match (router.traffic, port) {
-        (Traffic::Https, 443) => Some(format!("https://{host}")),
-        (Traffic::Https, _) => Some(format!("https://{host}:{port}")),
-        (Traffic::Http, 80) => Some(format!("http://{host}")),
-        (Traffic::Http, _) => Some(format!("http://{host}:{port}")),
-        (Traffic::Tcp | Traffic::Tls, _) => None,
-    }
 }
 
 /// Says whether all addresses of a domain are those of nodes, and explains it.

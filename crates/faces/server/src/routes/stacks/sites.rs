@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use skep_api::stack::DomainCheck;
-use skep_monitor::stacks::{judge_domain, sites};
+use skep_monitor::stacks::judge_domain;
+use skep_monitor::urls::sites;
 
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
