@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_model::NodeId;
 use skep_model::alerts::SentAlerts;
-use skep_model::node::NodeState;
+use skep_model::node::{Availability, NodeState};
 use skep_model::overview::Overview;
 use skep_model::usage::{Sample, Usage};
 use skep_monitor::alerts::{NO_LEADER, problems};
@@ -148,10 +148,15 @@ impl World {
                 return Err(format!("{manager} still reports that there is no leader"));
             }
         }
-        let down: BTreeSet<String> =
-            view.nodes().filter(is_down).map(|node| format!("node-down/{}", node.description.hostname)).collect();
+        // A drained node is reported after an hour, which only a wrong clock reaches here.
+        let [drained, down] = [true, false].map(|is_drained| {
+            let nodes = view.nodes().filter(is_down);
+            let nodes = nodes.filter(|node| (node.spec.availability == Availability::Drain) == is_drained);
+            BTreeSet::from_iter(nodes.map(|node| format!("node-down/{}", node.description.hostname)))
+        });
         let sent = view.only::<SentAlerts>().0.into_values().flat_map(BTreeMap::into_keys);
-        let reported: BTreeSet<String> = sent.filter(|key| key.starts_with("node-down/")).collect();
+        let reported: BTreeSet<String> =
+            sent.filter(|key| key.starts_with("node-down/") && !drained.contains(key)).collect();
         if reported != down || !down.is_subset(&self.chores.monitoring.ever_started) {
             return Err(format!("the channel knows {reported:?}, and should know {down:?}"));
         }
