@@ -72,7 +72,7 @@ impl Pressure {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HostSaturation {
-    /// Of the data root's file system.
+    /// The inodes of the data root's file system.
     pub inodes: Fill,
     /// True if that file system is read-only, as after an error of the disk.
     pub is_read_only: bool,
@@ -94,7 +94,7 @@ pub struct ContainerSaturation {
     pub memory_kills: u64,
     /// Time for which its limit of CPU has held it back.
     pub throttled_seconds: f64,
-    /// Of the process that is nearest to its limit.
+    /// The open files of the process that is nearest to its limit.
     pub open_files: Fill,
     /// Processes and threads.
     pub processes: Fill,

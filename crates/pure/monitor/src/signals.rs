@@ -56,7 +56,7 @@ pub(crate) fn of<'a>(view: &'a View, kind: Subject, subject: &'a str) -> impl It
         .filter_map(move |signal| Some(Abnormal { signal, subject, report: stored?.get(&signal.key(subject))? }))
 }
 
-/// What the leader has in memory. A new leader begins with the stored signals, and keeps each until it knows better.
+/// The leader's measurements. A new leader begins with the stored signals, and keeps each until it knows better.
 #[derive(Default)]
 pub struct Watch {
     pub page_times: PageTimes,
@@ -83,7 +83,7 @@ pub fn to_store(view: &View, signals: &Signals) -> Option<Change> {
     is_due.then(|| view.put(Resource::new(ONLY, signals.clone())))
 }
 
-/// One pass over all subjects. A signal that no rule raises or keeps is normal.
+/// A round judges all subjects once. A signal that no rule raises or keeps is normal.
 struct Round<'a> {
     view: &'a View,
     metrics: &'a Metrics,

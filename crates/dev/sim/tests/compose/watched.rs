@@ -32,12 +32,12 @@ pub(crate) struct Conditions {
     /// Every so many requests fails; 0 for none.
     pub(crate) failing_request: u64,
     pub(crate) page_time: Duration,
-    /// Of node1, which has the shop. It looks up one name in each step.
+    /// The usage of node1, which has the shop. It looks up one name in each step.
     pub(crate) usage: Usage,
     pub(crate) host: HostSaturation,
     pub(crate) has_resolver: bool,
     pub(crate) disk_growth_per_step: f64,
-    /// Of the service `web`.
+    /// The saturation of the service `web`.
     pub(crate) container: ContainerSaturation,
     pub(crate) throttled_share: f64,
     /// The ports that the firewall of node2 closes.

@@ -63,7 +63,7 @@ fn disk(round: &mut Round<'_>, node: &Node, host: &HostSaturation) {
         round.raise(DISK_FULL, name, &format!("The disk of node {name} is full: {left}."), &advice);
     }
     let limit = u64::from(round.view.settings().number(ALERTS_DISK_PERCENT));
-    // As `df` rounds.
+    // The percentage is rounded up, as in `df`.
     let percent = used.saturating_mul(100).div_ceil(bytes.limit.max(1));
     let time_left = time_left(round, node, bytes.free()).map(|time| format!(" It may be full in {}.", in_words(time)));
     let state = if host.inodes.percent() >= limit && host.inodes.percent() > percent {

@@ -11,7 +11,7 @@ pub enum Subject {
     Token,
 }
 
-/// What a signal means for the services around it.
+/// The meaning of a signal for the services around it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
     /// It can make a service fail.
