@@ -123,6 +123,10 @@ pub fn host_path(mount: &Mount) -> Option<&str> {
     options.get("device").filter(|_| is_bind && matches!(driver.as_str(), "" | "local")).map(String::as_str)
 }
 
+/// The start scripts of official images copy these folders to [`WEB_ROOT`] if that is empty, and never again.
+pub const COPIED_ONCE: [&str; 3] = ["/usr/src/wordpress", "/usr/src/joomla", "/usr/src/matomo"];
+pub const WEB_ROOT: &str = "/var/www/html";
+
 /// Whether `path` is `folder` or below it. Both are clean.
 pub fn is_within(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

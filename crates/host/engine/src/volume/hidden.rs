@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, open, openat2};
 use rustix::io::Errno;
 use skep_model::Timestamp;
+use skep_model::storage::{COPIED_ONCE, WEB_ROOT};
 
 use super::Populate;
 
@@ -20,9 +21,16 @@ const MAX_COMPARED_BYTES: u64 = 32 << 20;
 /// Returns the path of a file that the image has got or changed since the volume was made. A file that a task has
 /// changed does not count. Blocks.
 pub(crate) fn first_hidden(image: &Populate, data: &Path, made_at: Timestamp) -> Option<PathBuf> {
-    let root = open(&image.rootfs, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let has_copy = image.target == Path::new(WEB_ROOT) && std::fs::read_dir(data).ok()?.next().is_some();
+    let originals = COPIED_ONCE.into_iter().filter(|_| has_copy).map(Path::new);
+    originals.chain([image.target.as_path()]).find_map(|folder| first_in(&image.rootfs, folder, data, made_at))
+}
+
+/// Compares the volume with one folder of the image.
+fn first_in(rootfs: &Path, original: &Path, data: &Path, made_at: Timestamp) -> Option<PathBuf> {
+    let root = open(rootfs, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let in_root = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let files = openat2(&root, &image.target, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), in_root).ok()?;
+    let files = openat2(&root, original, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), in_root).ok()?;
     let mut search = Search { files, data, made_at, entries_left: MAX_ENTRIES, bytes_left: MAX_COMPARED_BYTES };
     let mut folders = vec![PathBuf::from(".")];
     while let Some(folder) = folders.pop() {
@@ -33,7 +41,7 @@ pub(crate) fn first_hidden(image: &Populate, data: &Path, made_at: Timestamp) ->
             match entry.file_type() {
                 FileType::Directory if name != "." && name != ".." => folders.push(path),
                 FileType::RegularFile if search.is_hidden(&path) == Some(true) => {
-                    return Some(image.target.join(path).components().collect());
+                    return Some(original.join(path).components().collect());
                 }
                 _ => {}
             }
@@ -118,5 +126,18 @@ mod tests {
             let found = first_hidden(&image, &data, Timestamp::from_secs(MADE_AT.cast_signed()));
             assert_eq!(found, is_hidden.then(|| "/app/lib/version".into()), "{in_image:?} over {in_volume:?}");
         }
+    }
+
+    #[test]
+    fn an_application_that_its_start_script_has_copied_is_compared_with_the_images_original() {
+        let folder = tempfile::tempdir().unwrap();
+        let (rootfs, data) = (folder.path().join("image"), folder.path().join("volume"));
+        let original = rootfs.join("usr/src/wordpress");
+        [&original, &data].iter().for_each(|folder| fs::create_dir_all(folder).unwrap());
+        fs::write(original.join("new.php"), "").unwrap();
+        let image = Populate { rootfs, target: WEB_ROOT.into() };
+        assert_eq!(first_hidden(&image, &data, Timestamp::ZERO), None, "the script will fill an empty volume");
+        fs::write(data.join("index.php"), "").unwrap();
+        assert_eq!(first_hidden(&image, &data, Timestamp::ZERO), Some("/usr/src/wordpress/new.php".into()));
     }
 }

@@ -11,6 +11,7 @@ use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
 use skep_model::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
+use skep_model::storage::{COPIED_ONCE, WEB_ROOT};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
@@ -220,15 +221,21 @@ fn hidden_files(view: &View, revision: &Revision) -> Vec<String> {
         let is_new = earlier.is_none_or(|entry| entry.spec.task.container.image != container.image);
         let Some(task) = view.tasks_of_service(&service.id).find(|task| is_new && view.is_up(task)) else { continue };
         for path in task.status.container.iter().flat_map(|status| &status.hidden_files) {
-            let mounts =
-                mounts::of_task(service, task).into_iter().filter(|mount| mounts::is_within(path, &mount.target));
-            notes.extend(mounts.max_by_key(|mount| mount.target.len()).map(|mount| {
-                format!(
-                    "{name}: the volume {0} hides files of the new image, such as {path}. If it has nothing to keep, \
-                     fill it anew: `skep stop && skep volume forget {0} && skep start`",
-                    mount.name
-                )
-            }));
+            let is_copied = COPIED_ONCE.iter().any(|folder| mounts::is_within(path, folder));
+            let covered = if is_copied { WEB_ROOT } else { path };
+            let covering =
+                mounts::of_task(service, task).into_iter().filter(|mount| mounts::is_within(covered, &mount.target));
+            let Some(volume) = covering.max_by_key(|mount| mount.target.len()).map(|mount| mount.name) else {
+                continue;
+            };
+            let advice = match is_copied {
+                // Such a volume also has the uploads, so it must stay.
+                true => "The image copies its application only once: update that in its own admin pages".to_owned(),
+                false => format!(
+                    "If it has nothing to keep, fill it anew: `skep stop && skep volume forget {volume} && skep start`"
+                ),
+            };
+            notes.push(format!("{name}: the volume {volume} hides files of the new image, such as {path}. {advice}"));
         }
     }
     notes
