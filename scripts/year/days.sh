@@ -83,6 +83,19 @@ census() {
             awk "/^RssAnon/ { kib += \$2 } END { print int(kib / 1024) }"' | xargs
 }
 
+# is_level DAYS COLUMN NAME: compares medians, because a single sample may fall into a backup.
+is_level() {
+    local quarter values medians=() highest=()
+    for quarter in 0 1 2 3; do
+        mapfile -t values < <(awk "int((\$1 - 1) * 4 / $1) == $quarter { print \$$2 }" "$work/census" | sort -n)
+        [ ${#values[@]} != 0 ] || return 0
+        medians+=("${values[${#values[@]} / 2]}") highest+=("${values[-1]}")
+    done
+    echo "$3 by quarter: medians ${medians[*]}; at most ${highest[*]}"
+    (($1 < 365 || medians[3] * 100 <= medians[2] * (100 + LEVEL_PERCENT))) ||
+        fail "the last quarter has more $3 than the one before it"
+}
+
 # judge DAYS
 judge() {
     local lost refused
@@ -93,16 +106,9 @@ judge() {
     # Only failed releases and reboots are reasons for an alert.
     ! skep timeline --kind alert --format '{{.ID}}: {{.Text}}' | grep -E '^(disk|memory|kernel|lookups)-|is degraded' ||
         fail "there was a false alert"
-    awk -v days="$1" -v percent=$LEVEL_PERCENT '
-        { for (i = 2; i <= 4; i++) { quarter = int(($1 - 1) * 4 / days) + 1; if ($i > most[quarter, i]) most[quarter, i] = $i } }
-        END {
-            split("day,disk in MiB,inodes,memory in MiB", names, ",")
-            for (i = 2; i <= 4; i++) {
-                print names[i] ", at most, by quarter:", most[1, i], most[2, i], most[3, i], most[4, i]
-                grows = grows || most[4, i] > most[3, i] * (100 + percent) / 100
-            }
-            exit days >= 365 && grows
-        }' "$work/census" || fail "the last quarter uses more than the one before it"
+    is_level "$1" 2 "disk in MiB"
+    is_level "$1" 3 inodes
+    is_level "$1" 4 "memory in MiB"
 }
 
 # live DAYS: only a whole year must be level. The bounds of caches and histories take months to reach.
