@@ -22,7 +22,10 @@ const SHOP: &str = r#"docker import root.tar shop
     docker run -d --network shop --name db --user 1000 shop /bin/entrypoint
     docker run -d --network shop -p $port:80 -v $PWD/index.cgi:/www/cgi-bin/index.cgi shop httpd -f -h /www
     mkdir busy
-    printf 'FROM shop\nRUN for i in $(seq %s); do yes busy >/dev/null & done; wait' $((2 * $(nproc))) >busy/Dockerfile"#;
+    hogs=$((2 * $(nproc)))
+    printf 'FROM shop\nRUN for i in $(seq %s); do %s >/dev/null & done; wait' $hogs "$hog" >busy/Dockerfile"#;
+/// Busybox's shell would run a bare `yes` under its own command line, by which no process could be found.
+const HOG: &str = "/bin/busybox yes busy";
 
 fn page(host: SocketAddr) -> std::io::Result<()> {
     get_expecting(host, "42|PostgreSQL")
@@ -32,7 +35,7 @@ pub(super) fn measure(skep: &Path, daemon: Option<&str>, out: &mut Figures) -> a
     let (lab, folder) = (Lab::up(skep, "build", daemon, 1, 0)?, tempfile::tempdir_in("/var/tmp")?);
     let shell = |script: &str| lab.shell(folder.path(), script);
     std::fs::write(folder.path().join("root.tar"), image::archive(&["bin/psql"]))?;
-    shell(&format!("port={PORT} psql={}/bin/psql\n{SHOP}", image::installation().display()))?;
+    shell(&format!("hog='{HOG}' port={PORT} psql={}/bin/psql\n{SHOP}", image::installation().display()))?;
     let shop = format!("{}:{PORT}", lab.hosts[0].address).parse()?;
     poll("the shop answers", || Ok(page(shop).is_ok()))?;
     let load = Load::start(4, Duration::ZERO, &[shop], page);
@@ -41,13 +44,13 @@ pub(super) fn measure(skep: &Path, daemon: Option<&str>, out: &mut Figures) -> a
         std::thread::sleep(MEASURED);
         load.so_far().0 as f64 / MEASURED.as_secs_f64()
     };
-    let is_building = || shell("pgrep -xf 'yes busy'").is_ok();
+    let is_building = || shell(&format!("pgrep -xf '{HOG}'")).is_ok();
     for _ in 0..ROUNDS {
         let alone = rate();
         shell("docker buildx build --no-cache busy >build.log 2>&1 </dev/null &")?;
         poll("the build runs", || Ok(is_building()))?;
         let beside = rate();
-        shell("pkill -xf 'yes busy'")?;
+        shell(&format!("pkill -xf '{HOG}'"))?;
         poll("the build has ended", || Ok(!is_building()))?;
         out.entry("build_shop_alone_requests_per_s".to_owned()).or_default().push(alone);
         out.entry("build_shop_keeps".to_owned()).or_default().push(beside / alone);
