@@ -13,16 +13,17 @@ use crate::start_log::StartLog;
 pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// Time that started tasks must last.
 const LASTING: Duration = Duration::from_secs(5);
-/// A fault from before the command, or a program that exits until its database answers, needs this time to pass.
-const FAULT_TIME: Duration = Duration::from_secs(30);
+/// A fault from before the command, or a program that exits until its database answers, needs this time to pass. It is
+/// a sum, because a crash loop looks like a good start between two crashes.
+const FAULT_TIME: Duration = Duration::from_secs(60);
 
 /// The wait for one service.
 pub(crate) struct Comeback {
     is_quiet: bool,
     /// The last state that was printed, and whether it had a cause.
     shown: (String, bool),
-    /// The last time at which it had no fault.
-    well_at: Instant,
+    followed_at: Instant,
+    time_at_fault: Duration,
     back_since: Option<Instant>,
     log: StartLog,
 }
@@ -36,7 +37,14 @@ pub(crate) fn is_back(row: &ServiceRow) -> bool {
 
 impl Comeback {
     pub(crate) fn new(is_quiet: bool) -> Self {
-        Self { is_quiet, shown: Default::default(), well_at: Instant::now(), back_since: None, log: StartLog::new() }
+        Self {
+            is_quiet,
+            shown: Default::default(),
+            followed_at: Instant::now(),
+            time_at_fault: Duration::ZERO,
+            back_since: None,
+            log: StartLog::new(),
+        }
     }
 
     /// Prints a change of the state and the log of a slow start. Fails if the service stays at fault.
@@ -57,6 +65,7 @@ impl Comeback {
             let cause = cause.map(|finding| format!(". {}", finding.says)).unwrap_or_default();
             to_stderr(&[Line::new(tone, shown_name, &format!(": {state}{cause}"))]);
         }
+        let passed = std::mem::replace(&mut self.followed_at, Instant::now()).elapsed();
         if is_there {
             self.back_since.get_or_insert_with(Instant::now);
             return Ok(());
@@ -66,10 +75,11 @@ impl Comeback {
             let lines = self.log.news(api, name).await;
             to_stderr(&Vec::from_iter(lines.iter().map(|text| Line::text(&format!("{shown_name} | {text}")))));
         }
-        if tone < Tone::Warning {
-            self.well_at = Instant::now();
+        if tone >= Tone::Warning {
+            // A pause of the manager or of this process is no time at fault.
+            self.time_at_fault += passed.min(LASTING);
         }
-        ensure!(self.well_at.elapsed() < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
+        ensure!(self.time_at_fault < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
         Ok(())
     }
 
