@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use skep_engine::apparmor::{DEFAULT_PROFILE, Support};
 use skep_model::crash::Crash;
+use skep_model::disk::{Mark, Space};
 use skep_model::doctor::Feature;
 
 use super::configuration::Configuration;
@@ -13,7 +14,6 @@ use super::facts::{Facts, Port};
 /// Oldest kernel that the engine supports. On older ones no container starts.
 const OLDEST_KERNEL: (u32, u32) = (5, 14);
 /// Minimum of free space, for images and logs. With less, an ordinary pull fails.
-const MIN_FREE_BYTES: u64 = 2 << 30;
 const MIN_FREE_INODES: u64 = 10_000;
 /// A clock that shows an earlier year was never set, and certificates will not be valid yet.
 const OLDEST_YEAR: i32 = 2026;
@@ -214,9 +214,9 @@ fn disk(facts: &Facts) -> Finding {
     if facts.total_inodes > 0 && facts.free_inodes < MIN_FREE_INODES {
         return fails("disk", format!("{} inodes left at {}", facts.free_inodes, facts.data_root.display()), advice);
     }
-    match facts.free_bytes {
-        0..MIN_FREE_BYTES => fails("disk", says, advice),
-        free if free < facts.total_bytes / 20 => warning("disk", says, advice),
+    match Space::new(facts.total_bytes, facts.free_bytes) {
+        space if space.falls_below(Mark::NearlyFull, 0) => fails("disk", says, advice),
+        space if space.falls_below(Mark::Pressure, 0) => warning("disk", says, advice),
         _ => ok("disk", says),
     }
 }
@@ -459,6 +459,7 @@ mod tests {
         assert_eq!(only(|f| f.controllers = ["cpu".to_owned(), "pids".to_owned()].into()), ("control groups", Fails));
         assert_eq!(only(|f| f.free_bytes = 1 << 30), ("disk", Fails));
         assert_eq!(only(|f| f.free_bytes = 3 << 30), ("disk", Warning));
+        assert_eq!(only(|f| (f.free_bytes, f.total_bytes) = (1 << 30, 10 << 30)), ("disk", Warning));
         assert_eq!(only(|f| f.free_inodes = 12), ("disk", Fails));
         assert_eq!(only(|f| f.dockerd = Some(7)), ("other engines", Fails));
         assert_eq!(only(|f| f.daemon = true), ("IP forwarding", Fails));
