@@ -81,7 +81,9 @@ fn words(item: &DiskItem) -> (String, String) {
         Kind::Container => (format!("files of {name}"), "go with the container".to_owned()),
         Kind::Log => (format!("log of {name}"), "goes with the container; max-size limits it".to_owned()),
         Kind::PastLogs => fixed("logs of removed tasks", "go by themselves when room is short"),
-        Kind::Images => fixed("images", "old releases go by themselves; your own: docker images, on that host"),
+        Kind::Images => {
+            fixed("images", "old releases go by themselves; on that host: docker images, docker builder prune")
+        }
         Kind::BuildCache => fixed("build cache", "docker builder prune, on that host"),
         Kind::State => fixed("skep's own state", "stays; so do files that were put into its folder by hand"),
         Kind::Outside => fixed("outside skep's data root", "find it there: du -xh / | sort -h | tail"),
