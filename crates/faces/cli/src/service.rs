@@ -73,16 +73,25 @@ pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     let mut state = vec![plain(&explanation.summary)];
     let sentences = explanation.volumes.iter().chain(&explanation.automation).chain(&explanation.past);
     state.extend(sentences.map(|sentence| plain(sentence)));
-    state.extend(explanation.as_asked.then(|| "Nothing is wrong in what was checked.".to_owned()));
+    let verdict = match explanation.logged.is_empty() {
+        true => "Nothing is wrong in what was checked.",
+        false => "No measurement is unusual, but the logs have errors.",
+    };
+    state.extend(explanation.as_asked.then(|| verdict.to_owned()));
 
     let mut paragraphs = Vec::from_iter(cause.map(|cause| paragraph("", cause)));
     paragraphs.push(state);
     paragraphs.extend(findings.into_iter().map(|finding| paragraph("", finding)));
     paragraphs.extend(explanation.risks.iter().map(|risk| paragraph("Risk to its data: ", risk)));
     paragraphs.extend(explanation.warnings.iter().map(|warning| vec![plain(&format!("Warning: {warning}."))]));
-    for (title, checks) in [("Checked:", &explanation.checked), ("Not checked:", &explanation.not_checked)] {
-        if !checks.is_empty() {
-            let items = checks.iter().map(|check| format!("  {}", plain(check)));
+    let lists = [
+        ("Last errors in the logs:", &explanation.logged),
+        ("Checked:", &explanation.checked),
+        ("Not checked:", &explanation.not_checked),
+    ];
+    for (title, items) in lists {
+        if !items.is_empty() {
+            let items = items.iter().map(|item| format!("  {}", plain(item)));
             paragraphs.push(std::iter::once(title.to_owned()).chain(items).collect());
         }
     }

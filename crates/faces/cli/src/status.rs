@@ -22,6 +22,10 @@ const HAS_FAULTS: u8 = 2;
 /// Most rows without a fault in one section.
 const MAX_GOOD_ROWS: usize = 10;
 
+/// These kinds are listed before all others, in this order. Causes come before their effects.
+const GRAVEST_ALERTS: [&str; 6] =
+    ["no-leader", "node-down", "network-closed", "disk-full", "memory-full", "task-failing"];
+
 #[derive(Args)]
 pub struct Status {
     #[command(flatten)]
@@ -117,7 +121,9 @@ impl Report {
             (false, 0) => Line::new(Tone::Warning, "Something is wrong.", " It becomes an alert if it lasts."),
             (false, alerts) => Line::new(Tone::Bad, &format!("{}:", count(alerts, "alert")), ""),
         }];
-        lines.extend(self.alerts.values().map(|text| Line::text(&format!("  {text}"))));
+        let mut alerts = Vec::from_iter(&self.alerts);
+        alerts.sort_by_key(|(id, _)| GRAVEST_ALERTS.iter().take_while(|kind| !id.starts_with(*kind)).count());
+        lines.extend(alerts.iter().map(|(_, text)| Line::text(&format!("  {text}"))));
         let mut sections = [
             ("Sites and services", &self.services, self.other_services),
             ("Hosts", &self.hosts, 0),

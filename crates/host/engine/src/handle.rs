@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::container::{ContainerRecord, Hub, Status, StdinSlot, TaskFile};
 use crate::error::{EngineError, Result};
-use crate::logs::LogWriter;
+use crate::logs::{ErrorCount, LogWriter};
 
 /// State that callers can wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,6 +90,7 @@ pub(crate) struct Container {
     pub(crate) log: Mutex<Option<LogWriter>>,
     /// Counts up with every write to the log.
     pub(crate) log_grown: watch::Sender<u64>,
+    pub(crate) log_errors: Mutex<ErrorCount>,
     pub(crate) run: Mutex<RunIo>,
     /// Task that releases the last run's root. A writable layer must not be mounted twice at once.
     pub(crate) unmounting: Mutex<Option<JoinHandle<()>>>,
@@ -123,6 +124,7 @@ impl Container {
             stdin: Arc::default(),
             log: Mutex::default(),
             log_grown: watch::channel(0).0,
+            log_errors: Mutex::default(),
             run: Mutex::default(),
             unmounting: Mutex::default(),
             run_token: Mutex::default(),

@@ -14,9 +14,10 @@ use skep_model::kubernetes::services::pod_gateway;
 use skep_model::plan::{HostPlan, OverlayPlan};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
+use skep_model::signals::UnknownNames;
 use skep_model::{ContainerId, NetworkId};
-use skep_os::blocking;
 use skep_os::companion::Keeper;
+use skep_os::{blocking, locked};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -304,6 +305,14 @@ impl Net {
     /// Returns the number of containers' look-ups of outside names so far, and of those that have failed.
     pub fn lookups(&self) -> (u64, u64) {
         self.host.forwarder.counts()
+    }
+
+    /// Returns the look-ups of unknown names, by the id of each container that has made some.
+    pub fn unknown_names(&self) -> BTreeMap<String, UnknownNames> {
+        let resolvers = locked(&self.host.resolvers);
+        let all =
+            resolvers.iter().map(|(container, running)| (container.to_string(), running.resolver.unknown_names()));
+        all.filter(|(_, unknown)| unknown.count > 0).collect()
     }
 
     /// Sets the swarm's `--listen-addr`. Behind NAT, overlays use it in place of the advertised address.

@@ -28,6 +28,9 @@ pub struct Explanation {
     /// Recent events that are over, in sentences. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub past: Vec<String>,
+    /// The last errors in its log, and in the logs of the services that it uses. Each begins with its task and age.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub logged: Vec<String>,
     /// The checks that were made, whatever their result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checked: Vec<String>,

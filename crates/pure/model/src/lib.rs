@@ -17,6 +17,7 @@ pub mod generic;
 pub mod id;
 pub mod kernel;
 pub mod labels;
+pub mod log_level;
 pub mod names;
 pub mod path;
 pub mod reference;

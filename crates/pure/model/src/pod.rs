@@ -177,6 +177,14 @@ impl ServiceSpec {
         }
     }
 
+    /// The command that replaces its tasks, from any folder.
+    pub fn restart_command(&self) -> String {
+        match self.labels.get(STACK_LABEL) {
+            Some(stack) => format!("skep restart -p {stack} {}", self.short_name()),
+            None => format!("docker service update --force {}", self.name),
+        }
+    }
+
     /// Makes the service's tasks pods, unless they are.
     pub fn pod_mut(&mut self) -> &mut Pod {
         let main = Lifecycle { name: self.short_name().to_owned(), ..Lifecycle::default() };

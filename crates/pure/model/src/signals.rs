@@ -100,7 +100,19 @@ pub struct ContainerSaturation {
     pub processes: Fill,
     /// Attempts to start a process or thread beyond that limit.
     pub refused_processes: u64,
+    /// Processes that a signal has stopped, but for those on a terminal.
+    pub stopped_processes: u64,
+    /// Lines of its log that report an error, since the daemon first looked.
+    pub error_lines: u64,
     pub pressure: Pressure,
+}
+
+/// A container's look-ups of names without a dot that nobody knows. Such a name is meant to be a service's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UnknownNames {
+    pub count: u64,
+    pub last: String,
 }
 
 /// The result of asking one address of a domain for [`MARK_PATH`].

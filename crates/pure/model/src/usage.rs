@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::anywhere::HostPaths;
-use crate::signals::{ContainerSaturation, HostSaturation};
+use crate::signals::{ContainerSaturation, HostSaturation, UnknownNames};
 
 /// Memory and disk space are bytes in use. The other fields are totals in a [`Sample`], and rates per second elsewhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -57,6 +57,8 @@ pub struct Sample {
     pub saturation: HostSaturation,
     /// By the container's id.
     pub container_saturation: BTreeMap<String, ContainerSaturation>,
+    /// By the container's id, for those that have any.
+    pub unknown_names: BTreeMap<String, UnknownNames>,
 }
 
 /// Requests through the proxy: totals in a host's report, and rates per second elsewhere.

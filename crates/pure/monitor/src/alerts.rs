@@ -217,7 +217,7 @@ fn replication_problems(name: &str, row: &ReplicationRow) -> Vec<(&'static str, 
     found
 }
 
-/// Returns kinds and texts. Backups that keep failing are overdue as well in time, which is the graver news.
+/// Returns kinds and texts. Backups that keep failing are overdue as well in time.
 fn backup_problems(subject: &str, backup: &BackupRow) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     if !backup.failing {

@@ -25,13 +25,14 @@ use skep_store::View;
 use crate::services::row_of_service;
 use crate::signals::table::{DISK_FILLING, DISK_FULL, DOMAIN, Meaning, PORT_CLOSED, SLOW, SWARM, Signal, Subject};
 use crate::signals::{self, Abnormal};
+use crate::timeline::entries::CHANGED_FIELDS;
 use crate::urls::domain_of;
 
 /// Changes within this time before the trouble are mentioned.
 pub const RECENT_CHANGES: Duration = Duration::from_hours(1);
 /// The kinds of the timeline's entries that are changes.
-pub const CHANGE_KINDS: [&str; 5] = ["automation", "change", "deploy", "host", "volume"];
-const MAX_CHANGES: usize = 3;
+pub const CHANGE_KINDS: [&str; 6] = ["automation", "change", "deploy", "host", "service", "volume"];
+const MAX_CHANGES: usize = 4;
 const MAX_SERVICES: usize = 50;
 
 struct Graph<'a> {
@@ -90,12 +91,12 @@ impl<'a> Graph<'a> {
     /// Returns what can make the service fail, the deepest first.
     fn causes(&self) -> Vec<Finding> {
         let is_cause = |abnormal: &Abnormal<'_>| abnormal.signal.meaning == Meaning::Cause;
-        let crosses_hosts = self.hosts.len() > 1 || self.is_site() || self.service.spec.is_on_ingress();
-        let of_network = signals::of(self.view, Subject::Swarm, SWARM).filter(|_| crosses_hosts);
-        let mut found =
-            Vec::from_iter(self.of_hosts().filter(is_cause).chain(of_network).map(|it| finding(Topic::Node, it)));
+        let of_network = signals::of(self.view, Subject::Swarm, SWARM).filter(|_| self.hosts.len() > 1);
+        let mut found = Vec::from_iter(self.of_hosts().filter(is_cause).map(|it| finding(Topic::Node, it)));
         found.extend(self.used.iter().flat_map(|used| self.trouble_of(used)));
         found.extend(self.own_signals().filter(is_cause).map(|abnormal| finding(Topic::Failing, abnormal)));
+        // The closed path may be one that this service does not use.
+        found.extend(of_network.map(|abnormal| finding(Topic::Node, abnormal)));
         found
     }
 
@@ -155,7 +156,10 @@ impl<'a> Graph<'a> {
         let is_full = |host: &str| self.of_hosts().any(|it| it.subject == host && it.signal.kind == DISK_FULL.kind);
         let filling = self.of_hosts().filter(|it| it.signal.kind == DISK_FILLING.kind && !is_full(it.subject));
         let mut found = Vec::from_iter(closed.chain(symptoms).map(|abnormal| finding(Topic::Route, abnormal)));
-        found.extend(filling.map(|abnormal| finding(Topic::Node, abnormal)));
+        // Visitors may come through another host, even if all its tasks are on one.
+        let has_entrances = self.is_site() || self.service.spec.is_on_ingress();
+        let of_network = signals::of(view, Subject::Swarm, SWARM).filter(|_| has_entrances);
+        found.extend(of_network.chain(filling).map(|abnormal| finding(Topic::Node, abnormal)));
         for (key, text) in alerts {
             let (kind, subject) = key.split_once('/').unwrap_or_default();
             let about = match kind.split('-').next().unwrap_or_default() {
@@ -182,8 +186,19 @@ impl<'a> Graph<'a> {
                 || self.hosts.contains(subject)
                 || self.volumes.contains(subject)
         };
-        let changes = timeline.iter().rev().filter(|entry| !entry.subject.is_empty() && is_on_graph(&entry.subject));
-        let sentences = changes.take(MAX_CHANGES).filter_map(|entry| {
+        let mut changes =
+            Vec::from_iter(timeline.iter().rev().filter(|it| !it.subject.is_empty() && is_on_graph(&it.subject)));
+        changes.retain(|entry| entry.kind != "service" || entry.text.contains(CHANGED_FIELDS));
+        // One change has several entries, such as the request, its start and its result.
+        let mut known = BTreeSet::new();
+        changes.retain(|entry| known.insert((&entry.subject, entry.kind == "change")));
+        let time = |entry: &TimelineEntry| Timestamp::parse_rfc3339(&entry.time).unwrap_or_default();
+        let results = Vec::from_iter(changes.iter().copied().filter(|entry| entry.kind != "change"));
+        let has_result = |request: &TimelineEntry| {
+            results.iter().any(|it| it.subject == request.subject && time(it) >= time(request))
+        };
+        changes.retain(|entry| entry.kind != "change" || !has_result(entry));
+        let sentences = changes.into_iter().take(MAX_CHANGES).filter_map(|entry| {
             let ago = in_words(self.now.since(Timestamp::parse_rfc3339(&entry.time)?));
             Some(format!("Changed {ago} ago: {}", entry.text))
         });
@@ -198,6 +213,16 @@ fn covers_any(name: &str, domains: &BTreeSet<String>) -> bool {
 /// Returns the volumes of a service, and of the services that it uses.
 pub(crate) fn volumes_of(view: &View, service: &Service) -> BTreeSet<String> {
     Graph::of(view, service, Timestamp::ZERO).volumes
+}
+
+/// Returns the hostnames of a service's tasks, and of the tasks that it uses.
+pub(crate) fn hosts_of<'a>(view: &'a View, service: &'a Service) -> BTreeSet<&'a str> {
+    Graph::of(view, service, Timestamp::ZERO).hosts
+}
+
+/// Returns a service and then those that it uses, the nearest first.
+pub(crate) fn with_used<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Service> {
+    [service].into_iter().chain(Graph::of(view, service, Timestamp::ZERO).used.into_iter().rev())
 }
 
 /// Returns the time at which the oldest abnormal signal of a service or its hosts began, or else `now`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
+use skep_model::explain::Topic;
 use skep_model::overview::{Health, ServiceRow, Tone};
 use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service, UpdateState};
@@ -173,7 +174,11 @@ pub(crate) fn of_service(
     }
     let finding = row.finding.as_ref().map(|finding| finding.says.clone());
     let update = service.update_status.as_ref();
-    let message = || stopped(update.map_or("", |update| &update.message));
+    let message = || {
+        let cause = row.finding.as_ref().filter(|finding| finding.about != Topic::Update);
+        stopped(update.map_or("", |update| &update.message))
+            + &cause.map_or(String::new(), |it| format!(" {}", it.says))
+    };
     let updated = || {
         let live = view.tasks_of_service(&service.id).filter(|task| task.is_live());
         let outdated = live.filter(|task| is_outdated(service, task)).count() as u64;

@@ -6,6 +6,7 @@ use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use skep_model::clock::DOUBT;
+use skep_model::task::Task;
 use skep_model::usage::Usage;
 
 const HOUR: Tier = Tier { step: 30, points: 120 };
@@ -56,6 +57,12 @@ pub struct Chart {
     pub step: u64,
     /// Means; `None` where there was no sample.
     pub points: Vec<Option<Usage>>,
+}
+
+/// The name of a task's series. Tasks that replace each other share it, and it starts with the service's id. A node's
+/// series has the node's id.
+pub fn series_of(task: &Task) -> String {
+    format!("{}.{}", task.service_id, task.slot_name().rsplit('.').next().unwrap_or_default())
 }
 
 impl History {
@@ -137,9 +144,14 @@ impl History {
         self.points(name, during).fold(Usage::default(), add)
     }
 
+    /// Returns the time for which one series has samples.
+    pub(crate) fn seconds(&self, name: &str, during: Range<u64>) -> u64 {
+        self.points(name, during).map(|(seconds, _)| seconds).sum()
+    }
+
     /// Returns the mean of one series; `None` if it has no sample in that time.
     pub(crate) fn mean(&self, name: &str, during: Range<u64>) -> Option<Usage> {
-        let seconds: u64 = self.points(name, during.clone()).map(|(seconds, _)| seconds).sum();
+        let seconds = self.seconds(name, during.clone());
         (seconds > 0).then(|| Usage::from_array(self.total(name, during).to_array().map(|sum| sum / seconds as f64)))
     }
 

@@ -21,6 +21,7 @@ pub mod notices;
 pub mod overview;
 pub mod pods;
 pub mod protection;
+pub mod quotes;
 pub mod recovery;
 mod rows;
 pub mod runs;
@@ -38,8 +39,8 @@ pub mod urls;
 mod verdict;
 pub mod volumes;
 
-pub use history::{Chart, History, Span};
-pub use metrics::{Metrics, series_of};
+pub use history::{Chart, History, Span, series_of};
+pub use metrics::Metrics;
 
 pub use services::row_of_service;
 pub use traffic::RouteTraffic;

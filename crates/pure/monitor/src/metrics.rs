@@ -6,11 +6,10 @@ use skep_control::large_swarm::is_large;
 use skep_model::NodeId;
 use skep_model::overview::PathRow;
 use skep_model::signals::HostSaturation;
-use skep_model::task::Task;
 use skep_model::usage::{Sample, Usage};
 use skep_store::View;
 
-use crate::history::History;
+use crate::history::{History, series_of};
 use crate::sampling::turns;
 use crate::saturation::Saturation;
 
@@ -34,12 +33,6 @@ struct Latest {
     paths: Vec<PathRow>,
     /// Totals and rates, by the id of the node or task.
     usage: BTreeMap<String, (Usage, Usage)>,
-}
-
-/// The name of a task's series. Tasks that replace each other share it, and it starts with the service's id. A node's
-/// series has the node's id.
-pub fn series_of(task: &Task) -> String {
-    format!("{}.{}", task.service_id, task.slot_name().rsplit('.').next().unwrap_or_default())
 }
 
 impl Metrics {
@@ -66,6 +59,7 @@ impl Metrics {
         let saturation = Saturation::of(view, node_id, sample, earlier.as_ref(), now);
         if let Some(earlier) = earlier.filter(|_| last.is_some() && !is_large(view)) {
             saturation.record_lookups(node_id, &earlier, &mut self.history);
+            saturation.record_log_errors(view, &earlier, &mut self.history);
         }
         self.saturation.insert(node_id.clone(), saturation);
         if let Some(last) = last {

@@ -3,6 +3,7 @@
 //! Every manager keeps the alerts up to date, and the leader sends them. The caller runs [`Notifier::step`], sends each
 //! [`Notice`] and reports it to [`Notifier::sent`], and then writes the change of [`Notifier::to_store`].
 
+mod consequences;
 mod outages;
 #[cfg(test)]
 mod tests;
@@ -16,8 +17,10 @@ use skep_model::resource::{ONLY, Resource};
 use skep_model::settings::{ALERT_CHANNELS, ALERTS_DELAY, Settings};
 use skep_store::{Change, View};
 
+use self::consequences::KnownCauses;
 use self::outages::Outages;
 use crate::alerts::{Alerts, NO_LEADER};
+use crate::silences::silenced_until;
 
 /// Longest time between two steps.
 pub const MAX_REST: Duration = Duration::from_secs(60);
@@ -77,6 +80,7 @@ pub struct Notifier {
     has_unsent: bool,
     was_passive: bool,
     outages: Outages,
+    known_causes: KnownCauses,
 }
 
 impl Notifier {
@@ -98,7 +102,9 @@ impl Notifier {
             return Vec::new();
         }
         let mut audible = alerts.firing().clone();
-        audible.retain(|key, _| self.outages.is_told(key) || crate::silences::silenced_until(view, key, now).is_none());
+        self.known_causes.remember(&self.outages.told(), now);
+        let is_news = |key: &str| silenced_until(view, key, now).is_none() && !self.known_causes.explain(view, key);
+        audible.retain(|key, _| self.outages.is_told(key) || is_news(key));
         let held_until = self.outages.update(&audible, alerts.is_one_starting(), settings.duration(ALERTS_DELAY), now);
         self.next_change = self.next_change.into_iter().chain(held_until).min();
         let (of_manager, of_swarm) = self.outages.told().into_iter().partition(|(key, _)| key == NO_LEADER);

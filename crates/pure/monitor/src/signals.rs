@@ -24,8 +24,8 @@ use self::table::{SIGNALS, Signal, Subject};
 use self::way_in::WayIn;
 use crate::Metrics;
 
-/// A report keeps its numbers for this time, because each new text is a write.
-const TEXT_LIFE: Duration = Duration::from_mins(5);
+/// A report keeps its numbers until the next regular sample, because each new text is a write.
+const TEXT_LIFE: Duration = Duration::from_secs(55);
 /// Limits of the stored reports, and of the letters in each.
 const MAX_REPORTS: usize = 500;
 const MAX_LETTERS: usize = 500;
@@ -100,6 +100,11 @@ impl<'a> Round<'a> {
 
     fn earlier(&self, signal: &Signal, subject: &str) -> Option<&'a SignalReport> {
         self.before.abnormal.get(&signal.key(subject))
+    }
+
+    /// The time since which a signal is abnormal, as the history takes it.
+    fn since(&self, signal: &Signal, subject: &str) -> Option<u64> {
+        self.earlier(signal, subject).map(|report| report.since.since(Timestamp::ZERO).as_secs())
     }
 
     fn has(&self, signal: &Signal, subject: &str) -> bool {

@@ -31,7 +31,7 @@ pub use sampler::{HISTORY_PATH, SAMPLE_PATH, sample, take_samples};
 
 pub use heartbeat::send_heartbeats;
 pub use hosts::{Call, HostCall, TOO_OLD};
-pub use logs::{SEARCH_PATH, search_logs};
+pub use logs::{SEARCH_PATH, quote_errors, search_logs};
 pub use timeline::{ENTRIES_PATH, keep_timeline, share_timeline};
 pub use visits::{QUESTION_PATH, visit_sites};
 pub use way_in::test_way_in;

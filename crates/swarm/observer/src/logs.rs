@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use skep_boxed::boxed;
 use skep_model::overview::LogLine;
+use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_model::text::plain;
 use skep_model::timeline::{FoundLines, LogSearch};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
+use skep_monitor::quotes;
 use skep_node::{LogRequest, Node, NodeError};
 use skep_os::clock::now;
+use skep_store::View;
 
 use crate::hosts::{Call, HostCall};
 
@@ -20,6 +24,8 @@ pub const SEARCH_PATH: &str = "/skep/logs/search";
 const SEARCH_TIMEOUT: Duration = Duration::from_mins(2);
 /// Each answer can have some MiB.
 const PARALLEL_SEARCHES: usize = 8;
+/// An explanation does not wait longer for a host's lines.
+const QUOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the newest lines, the oldest first. Lines without a source say what is missing.
 #[boxed]
@@ -67,6 +73,47 @@ pub async fn search_logs(node: &Node, call: &Call, wanted: &LogSearch) -> Result
     }
     lines.append(&mut notes);
     Ok(lines)
+}
+
+/// Returns the last errors in the logs of a service, and of those that it uses. Secrets are masked.
+#[boxed]
+pub async fn quote_errors(
+    node: &Node,
+    call: &Call,
+    view: &View,
+    service: &Service,
+    trouble_began: Option<Timestamp>,
+) -> Vec<String> {
+    let (mut reads, mut levels) = (Vec::new(), Vec::new());
+    for tasks in quotes::tasks_to_read(view, service, now()) {
+        levels.push(quotes::lowest_level(&tasks, trouble_began.is_some()));
+        let read = |task| last_lines(node, call, view, task, quotes::read_since(task, trouble_began, now()));
+        reads.push(join_all(Vec::from_iter(tasks.into_iter().map(read))));
+    }
+    let by_service = join_all(reads).await.into_iter().zip(levels);
+    by_service.flat_map(|(lines, lowest)| quotes::quote(lines.concat(), lowest, now())).collect()
+}
+
+/// Returns nothing if the task's host does not answer. The explanation says so by itself.
+async fn last_lines(node: &Node, call: &Call, view: &View, task: &Task, since: Timestamp) -> Vec<LogLine> {
+    let Some(host) = &task.node_id else { return Vec::new() };
+    let wanted = LogSearch {
+        task: task.id.to_string(),
+        since: Some(since.0),
+        limit: quotes::READ_LINES,
+        ..LogSearch::default()
+    };
+    let Ok(Ok(FoundLines { mut lines, .. })) =
+        tokio::time::timeout(QUOTE_TIMEOUT, on_node(node, call, host, &wanted)).await
+    else {
+        return Vec::new();
+    };
+    let mask = view.mask_of([&*task.spec]);
+    for line in &mut lines {
+        mask.apply(&mut line.text);
+        line.source = view.task_name(task);
+    }
+    lines
 }
 
 fn note(time: String, text: &str) -> LogLine {

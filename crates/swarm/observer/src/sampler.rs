@@ -111,6 +111,7 @@ pub async fn sample(observer: &Observer) -> Sample {
         Sample {
             saturation: HostSaturation { lookups, failed_lookups, ..skep_telemetry::host::saturation(&data_root) },
             container_saturation: container_saturation.collect(),
+            unknown_names: node.net().unknown_names(),
             uptime: skep_os::clock::since_boot().as_secs_f64(),
             host: Counters::read().totals(&space),
             // The blocks reserved for root do not count, as in `df`.

@@ -66,6 +66,44 @@ fn a_stack_stops_and_starts_in_order_shows_a_page_and_repeats_no_migration() {
 }
 
 #[test]
+fn a_program_that_has_ended_well_is_restarted_only_by_its_name() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let compose = "
+services:
+  web: {image: busybox, init: true, command: sleep 1d}
+  worker: {image: busybox, restart: on-failure, command: echo begun}";
+    let shop = Project::new(&shell, "shop", compose);
+    shop.deploy(0);
+    let runs = || shop.sh("docker service ps -q shop_worker | wc -l").ok();
+    shell.soon("skep ps -p shop", "worker: exited");
+    shop.exits(0, "skep restart");
+    assert_eq!(runs(), "1");
+    shop.exits(0, "skep restart worker");
+    assert_eq!(runs(), "2");
+}
+
+#[test]
+fn the_restart_of_a_server_that_crashes_at_each_start_ends() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let compose = "
+services:
+  db:
+    image: busybox
+    restart: always
+    expose: [80]
+    volumes: ['data:/data']
+    init: true
+    command: [sh, -c, 'if [ -e /data/typo ]; then sleep 1; echo stray word; exit 1; fi; exec httpd -f']
+volumes: {data: }";
+    let shop = Project::new(&shell, "shop", compose);
+    shop.deploy(0);
+    shop.exits(0, "skep exec -T db touch /data/typo");
+    shop.exits(0, "(skep restart db || echo status $?) >restarted 2>&1 &");
+    eventually(LATER * 4, "the end of the restart", || shop.sh("cat restarted").ok().contains("status 1"));
+    shell.soon("skep service explain shop_db", "ago: stray word");
+}
+
+#[test]
 fn global_scheduled_and_sleeping_services_stay_stopped_until_they_are_started_or_updated() {
     let Some(shell) = swarm(1, 1) else { return };
     let compose = "

@@ -26,10 +26,14 @@ services:
     shell.sh("docker exec shop_pool.1 tail /dev/zero || true").ok();
     shell.sh("docker exec shop_forks.1 sh -c 'for i in $(seq 40); do sleep 1 & done' || true").ok();
     shell.sh("docker exec -d shop_files.1 sh -c 'exec sleep 1d 3<&0 4<&0 5<&0 6<&0 7<&0 8<&0 9<&0'").ok();
+    shell.sh("docker exec -d shop_web.1 sh -c 'kill -STOP $$'").ok();
     for cause in ["killed for lack of memory", "cannot start more processes", "open files, of 16"] {
         in_time(&shell, "skep alert ls", cause);
     }
     assert_eq!(shell.sh("skep status").code, 2);
+    shell.sh("docker exec shop_pool.1 sh -c 'echo FATAL: too many clients >/proc/1/fd/2'").ok();
+    in_time(&shell, "skep service explain shop_web", "ago: FATAL: too many clients");
+    in_time(&shell, "skep service explain shop_web", "A process in shop_web.1 is frozen");
     let explained = shell.sh("skep service explain shop_web").ok();
     assert!(explained.starts_with("shop_web uses shop_pool") && explained.contains("Changed "), "{explained}");
     shell.says(

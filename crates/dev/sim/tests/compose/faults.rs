@@ -67,6 +67,63 @@ fn a_few_percent_of_errors_count_after_an_hour() {
 }
 
 #[test]
+fn errors_that_only_the_log_has_stay_an_alert_until_they_end() {
+    let mut shop = after(6, |it| it.logged_errors = 1);
+    assert_named(&shop, "task-failing/shop_web", WEB, "The log of shop_web has");
+    shop.pass_minutes(30);
+    assert_named(&shop, "task-failing/shop_web", WEB, "against 0.0 in such a time before");
+    shop.conditions.logged_errors = 0;
+    assert_ends(&mut shop, 3);
+}
+
+#[test]
+fn the_errors_of_a_services_setup_do_not_make_later_ones_usual() {
+    let mut shop = Watched::with(|it| it.logged_errors = 4);
+    shop.conditions.logged_errors = 0;
+    shop.pass_minutes(60);
+    shop.conditions.logged_errors = 1;
+    shop.pass_minutes(6);
+    assert_named(&shop, "task-failing/shop_web", WEB, "The log of shop_web has");
+}
+
+#[test]
+fn a_closed_path_is_not_blamed_for_the_errors_of_a_site_on_one_host() {
+    let shop = after(7, |it| (it.closed_ports, it.failing_request) = (vec![4789], 2));
+    assert_named(&shop, "task-failing/shop_web", WEB, "Visitors get errors");
+    assert!(!shop.alerts["task-failing/shop_web"].contains("4789"), "{:#?}", shop.alerts);
+}
+
+#[test]
+fn the_usual_errors_of_a_log_a_short_burst_and_those_of_a_scanner_are_normal() {
+    let mut noisy = Watched::with(|it| it.logged_errors = 1);
+    noisy.conditions.logged_errors = 2;
+    let mut burst = after(1, |it| it.logged_errors = 50);
+    burst.conditions.logged_errors = 0;
+    let scanned = after(0, |it| (it.logged_errors, it.refused_requests) = (2, 1.0));
+    for mut shop in [noisy, burst, scanned] {
+        shop.pass_minutes(8);
+        assert_eq!(shop.all_alerts, [].into());
+    }
+}
+
+#[test]
+fn a_process_is_stopped_by_a_signal() {
+    let mut shop = after(1, |it| it.container.stopped_processes = 1);
+    assert_eq!(shop.alerts, [].into());
+    shop.pass_minutes(1);
+    assert_named(&shop, "task-failing/shop_web", WEB, "is frozen");
+}
+
+#[test]
+fn the_name_of_a_service_is_mistyped() {
+    let mut shop = after(5, |it| it.unknown_name = Some("wroker"));
+    assert_named(&shop, "task-failing/shop_web", WEB, "keeps looking up the name wroker");
+    assert!(shop.explain(WEB).findings[0].advice.ends_with("Did you mean worker?"));
+    shop.conditions.unknown_name = None;
+    assert_ends(&mut shop, 2);
+}
+
+#[test]
 fn open_files_leak() {
     let shop = after(1, |it| it.container.open_files = Fill { used: 1023, limit: 1024 });
     assert_named(&shop, "task-failing/shop_web", WEB, "1023 open files");

@@ -10,7 +10,7 @@ use skep_control::visits::{Order, Report, Sites, Visitor};
 use skep_model::alerts::Problems;
 use skep_model::doctor::ProbeReport;
 use skep_model::explain::{Explanation, Listener};
-use skep_model::signals::{ContainerSaturation, DomainAnswer, HostSaturation, host_mark};
+use skep_model::signals::{ContainerSaturation, DomainAnswer, HostSaturation, UnknownNames, host_mark};
 use skep_model::stack::Outcome;
 use skep_model::usage::{RequestCounts, Sample, Usage};
 use skep_model::verdict::{HostAnswer, PageAnswer};
@@ -40,6 +40,11 @@ pub(crate) struct Conditions {
     /// The saturation of the service `web`.
     pub(crate) container: ContainerSaturation,
     pub(crate) throttled_share: f64,
+    /// Errors in the log of `web`, and requests for missing pages, in each step.
+    pub(crate) logged_errors: u64,
+    pub(crate) refused_requests: f64,
+    /// A name that `web` looks up in vain, in each step.
+    pub(crate) unknown_name: Option<&'static str>,
     /// The ports that the firewall of node2 closes.
     pub(crate) closed_ports: Vec<u16>,
     pub(crate) domain: Result<BTreeMap<IpAddr, DomainAnswer>, String>,
@@ -96,6 +101,9 @@ impl Watched {
             disk_growth_per_step: 0.0,
             container: ContainerSaturation::default(),
             throttled_share: 0.0,
+            logged_errors: 0,
+            refused_requests: 0.0,
+            unknown_name: None,
             closed_ports: Vec::new(),
             domain: Ok(records.into()),
         };
@@ -146,7 +154,9 @@ impl Watched {
         self.swarm.pass(STEP);
         self.steps += 1;
         let conditions = &mut self.conditions;
-        self.counts.requests += 1.0;
+        self.counts.requests += 1.0 + conditions.refused_requests;
+        self.counts.refused += conditions.refused_requests;
+        conditions.container.error_lines += conditions.logged_errors;
         self.counts.errors += f64::from(self.steps.is_multiple_of(conditions.failing_request));
         conditions.host.lookups += 1;
         conditions.host.failed_lookups += u64::from(!conditions.has_resolver);
@@ -214,6 +224,10 @@ impl Watched {
             let mut sample = Sample { uptime: seconds as f64, disk_size: DISK_BYTES, ..Sample::default() };
             if node == node_id(1) {
                 (sample.host, sample.saturation) = (self.conditions.usage, self.conditions.host);
+                let unknown =
+                    self.conditions.unknown_name.map(|name| UnknownNames { count: self.steps, last: name.into() });
+                sample.unknown_names = containers.keys().cloned().zip(unknown).collect();
+                sample.containers = containers.keys().map(|id| (id.clone(), Usage::default())).collect();
                 (sample.container_saturation, sample.routers) = (containers.clone(), self.routers(&node));
             }
             self.metrics.add(view, &node, &sample, seconds);

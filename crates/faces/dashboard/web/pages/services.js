@@ -102,7 +102,7 @@ export function ServiceTable({ rows }) {
 
 /**
  * @typedef {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[], Past?: string[],
- *   Automation?: string[], Checked?: string[], NotChecked?: string[] }} Explanation
+ *   Automation?: string[], Logged?: string[], Checked?: string[], NotChecked?: string[] }} Explanation
  */
 
 /** @type {(title: string, items?: string[]) => unknown} */
@@ -148,6 +148,7 @@ function Service({ service, view }) {
     ${meta(replicas(service), service.Image, service.Ports, trafficLink(id), link(url`#/overview/${id}`, "Show on the nodes"))}
     ${Owner && html`<p class="dim">A Kubernetes object owns it: <code>kubectl edit ${Owner} -n ${Stack}</code></p>`}
     ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
+    ${explanation?.Logged && html`<p class="dim">Last errors in the logs:</p><pre>${explanation.Logged.join("\n")}</pre>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}

@@ -65,6 +65,9 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     let changes = state.observer().timeline(query).await.unwrap_or_default();
     let alerts = state.observer().alerts.borrow().clone();
     causes::explain(&view, &service, &alerts, &changes, &mut explanation, now());
+    let trouble_began = (!explanation.as_asked).then_some(began);
+    explanation.logged =
+        skep_observer::quote_errors(state.node(), &*remote::calls(&state), &view, &service, trouble_began).await;
     if state.node().managers().leader.is_none() {
         skep_monitor::leaderless::doubt_explanation(&mut explanation);
     }

@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 mod default_rotation;
 mod encoder;
+mod errors;
 mod fluentd;
 mod gelf;
 mod journald;
@@ -23,6 +24,7 @@ mod tls;
 mod writer;
 
 pub(crate) use default_rotation::choose_default_limit;
+pub(crate) use errors::ErrorCount;
 pub(crate) use options::{check, readable, settings};
 pub(crate) use reader::LogReader;
 pub(crate) use remote::Remote;

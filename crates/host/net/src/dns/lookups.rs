@@ -1,11 +1,15 @@
-//! Counts containers' look-ups of outside names, by which the leader notices a dead name server.
+//! Counts containers' failed look-ups, by which the leader notices a dead name server or a mistyped name.
 
 use std::collections::BTreeSet;
+
+use skep_model::signals::UnknownNames;
 
 /// Limit of the remembered names. They are all forgotten when it is reached.
 const MAX_NAMES: usize = 1000;
 /// Position of the name in a query.
 const NAME_START: usize = 12;
+/// Position of the number of answers in a reply.
+const ANSWER_COUNT: std::ops::Range<usize> = 6..8;
 
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
@@ -39,6 +43,17 @@ impl Lookups {
     }
 }
 
+/// Takes the reply of the outside servers to one container's question for the IPv4 address of `name`.
+pub(super) fn count_unknown(unknown: &mut UnknownNames, name: &str, reply: Option<&[u8]>) {
+    let is_found = reply.and_then(|reply| reply.get(ANSWER_COUNT)).is_some_and(|count| count != [0, 0]);
+    if is_found && name.split('.').next() == Some(&unknown.last) {
+        // The client has tried again with a search domain.
+        *unknown = UnknownNames::default();
+    } else if !is_found && !name.is_empty() && !name.contains('.') {
+        *unknown = UnknownNames { count: unknown.count + 1, last: name.to_owned() };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,5 +68,16 @@ mod tests {
                     lookups.counts()
                 });
         assert_eq!(counts, [(0, 0), (1, 0), (1, 0), (2, 1)]);
+    }
+
+    #[test]
+    fn a_name_without_a_dot_is_unknown_until_a_search_domain_finds_it() {
+        let mut unknown = UnknownNames::default();
+        let counts =
+            [("nas", 0), ("gone.test", 0), ("nas", 0), ("pay.test", 1), ("nas.lan", 1)].map(|(name, answers)| {
+                count_unknown(&mut unknown, name, Some(&[0, 0, 0, 0, 0, 1, 0, answers]));
+                unknown.count
+            });
+        assert_eq!(counts, [1, 1, 2, 2, 0]);
     }
 }

@@ -3,20 +3,23 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use skep_model::ContainerId;
-use skep_model::dns::Answer;
+use skep_model::dns::{Answer, Question};
+use skep_model::signals::UnknownNames;
 use skep_os::companion::Keeper;
+use skep_os::locked;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::forward::{read_message, write_message};
+use super::lookups::count_unknown;
 use super::{Forwarder, Names, RESOLVER_ADDRESS, Redirect, wire};
 use crate::link::Namespace;
 use crate::nft::{Family, NftSocket};
@@ -113,6 +116,7 @@ impl Ports {
 /// A running resolver. When stopped or dropped, it ends and releases the namespace.
 pub(crate) struct Resolver {
     ports: Ports,
+    unknown_names: Arc<Mutex<UnknownNames>>,
     cancel: CancellationToken,
     tracker: TaskTracker,
 }
@@ -128,7 +132,9 @@ impl Resolver {
         let ports = sockets.ports()?;
         let cancel = CancellationToken::new();
         let tracker = TaskTracker::new();
+        let unknown_names = Arc::<Mutex<UnknownNames>>::default();
         let service = Service {
+            unknown_names: Arc::clone(&unknown_names),
             udp: Arc::new(tokio::net::UdpSocket::from_std(sockets.udp)?),
             names,
             forwarder,
@@ -144,11 +150,15 @@ impl Resolver {
         };
         tracker.spawn(serve.boxed());
         tracker.close();
-        Ok(Self { ports, cancel, tracker })
+        Ok(Self { ports, unknown_names, cancel, tracker })
     }
 
     pub(crate) fn ports(&self) -> Ports {
         self.ports.clone()
+    }
+
+    pub(crate) fn unknown_names(&self) -> UnknownNames {
+        locked(&self.unknown_names).clone()
     }
 
     /// Returns once every socket is closed.
@@ -169,6 +179,7 @@ struct Service {
     udp: Arc<tokio::net::UdpSocket>,
     names: Arc<dyn Names>,
     forwarder: Forwarder,
+    unknown_names: Arc<Mutex<UnknownNames>>,
     turn: Arc<AtomicUsize>,
     cancel: CancellationToken,
     tracker: TaskTracker,
@@ -265,6 +276,9 @@ impl Service {
         tokio::select! {
             () = self.cancel.cancelled() => None,
             reply = self.ask_further(query, asked, over_tcp) => {
+                if let Question::A(name) = asked.question() {
+                    count_unknown(&mut locked(&self.unknown_names), &name, reply.as_deref());
+                }
                 Some(reply.unwrap_or_else(|| asked.failure()))
             }
         }

@@ -65,7 +65,7 @@ fn open_streams() -> std::io::Result<usize> {
 
 /// A container's resolver, and the names that it knows.
 pub(crate) struct RunningResolver {
-    resolver: Resolver,
+    pub(crate) resolver: Resolver,
     names: Arc<ContainerNames>,
 }
 

@@ -176,7 +176,7 @@ impl Window {
             severity,
             source: FaultSource::Traffic,
             says: format!(
-                "Visitors get errors: {} of {} requests within {} had a status from 500, or no answer.",
+                "Visitors get errors: {} of {} requests within {} had a status from 500 or no answer, when this began.",
                 seen.errors,
                 seen.requests,
                 in_words(now.since(start) + PERIOD)

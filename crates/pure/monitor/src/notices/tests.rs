@@ -107,3 +107,13 @@ fn alerts_that_follow_each_other_start_and_end_in_one_message() {
     let messages = steps.map(|(seconds, problems)| manager.run(seconds, problems, true)).concat();
     assert_eq!(messages, ["2+node", "2+site", "15-node", "15-site"]);
 }
+
+#[test]
+fn a_consequence_is_sent_only_if_it_outlasts_its_cause() {
+    const FAILED: &str = "backup-failed/data";
+    const OVERDUE: &str = "backup-overdue/data";
+    let mut manager = Manager::new();
+    assert_eq!(manager.run(0..10, &[FAILED], true), [format!("1+{FAILED}")]);
+    assert_eq!(manager.run(10..20, &[FAILED, OVERDUE], true), [""; 0]);
+    assert_eq!(manager.run(20..400, &[OVERDUE], true), [format!("21-{FAILED}"), format!("321+{OVERDUE}")]);
+}

@@ -17,7 +17,7 @@ use crate::saturation::lookup_series;
 
 /// The disk's growth is measured in four steps of such a length, in seconds. Each comes with the number of steps
 /// within which a full disk is a signal.
-const FORECASTS: [(u64, f64); 3] = [(300, 12.0), (3600, 24.0), (86_400, 10.0)];
+const FORECASTS: [(u64, f64); 3] = [(120, 30.0), (3600, 24.0), (86_400, 10.0)];
 const FULL_MEMORY: f64 = 0.95;
 /// Seconds. A build may fill the memory for less.
 const FULL_MEMORY_LASTS: u64 = 300;
@@ -65,7 +65,8 @@ fn disk(round: &mut Round<'_>, node: &Node, host: &HostSaturation) {
     let limit = u64::from(round.view.settings().number(ALERTS_DISK_PERCENT));
     // The percentage is rounded up, as in `df`.
     let percent = used.saturating_mul(100).div_ceil(bytes.limit.max(1));
-    let time_left = time_left(round, node, bytes.free()).map(|time| format!(" It may be full in {}.", in_words(time)));
+    let time_left = time_left(round, node, bytes.free()).filter(|_| !round.has(DISK_FULL, name));
+    let time_left = time_left.map(|time| format!(" It may be full in {}.", in_words(time)));
     let state = if host.inodes.percent() >= limit && host.inodes.percent() > percent {
         format!("The disk of node {name} has used {}% of its inodes.", host.inodes.percent())
     } else if percent >= limit || time_left.is_some() {
@@ -118,8 +119,11 @@ fn kernel(round: &mut Round<'_>, node: &Node, host: &HostSaturation) {
         round.raise(KERNEL_LIMIT, name, &says, &format!("Find the program that leaks them, or raise {sysctl} there."));
     }
     let Some(waiting) = awaited_resource(host.pressure) else { return };
-    let mut services = view.tasks_of_node(&node.id).filter(|task| view.is_up(task)).map(|task| &task.service_id);
-    if services.any(|id| view.service(id).is_some_and(|service| round.has(SLOW, &service.spec.name))) {
+    let running = view.tasks_of_node(&node.id).filter(|task| view.is_up(task));
+    let services = running.filter_map(|task| view.service(&task.service_id));
+    let sites = Vec::from_iter(services.filter(|service| skep_routes::selection::may_have_routes(&service.spec)));
+    // If its other sites are quick, the host is not the reason.
+    if 2 * sites.iter().filter(|site| round.has(SLOW, &site.spec.name)).count() > sites.len() {
         round.raise(HOST_BUSY, name, &format!("On node {name}, {waiting}."), "`skep top` shows what uses it.");
     }
 }
@@ -137,8 +141,7 @@ fn lookups(round: &mut Round<'_>, node: &Node) {
         let [all, bad, ..] = round.metrics.history.total(&series, times).to_array();
         Events { all, bad }
     };
-    let was_abnormal = round.earlier(LOOKUPS_FAILING, name).is_some();
-    if let Some(excess) = FAILED_LOOKUPS.excess(count, 0..round.seconds(), was_abnormal) {
+    if let Some(excess) = FAILED_LOOKUPS.excess(count, 0..round.seconds(), round.since(LOOKUPS_FAILING, name)) {
         let says =
             format!("DNS fails on node {name}: {}.", excess.in_words("look-ups of outside names", "got no answer"));
         round.raise(LOOKUPS_FAILING, name, &says, "`skep doctor` tries the name servers of each host.");

@@ -14,6 +14,8 @@ const LONG_WINDOWS: [u64; 3] = [6 * MINUTE, HOUR, 24 * HOUR];
 const SHORT_WINDOWS: [u64; 4] = [MINUTE, 5 * MINUTE, 30 * MINUTE, 2 * HOUR];
 /// Length of the past before a long window.
 const PAST: u64 = 7 * 24 * HOUR;
+/// A fault stays out of the past for this long, so that it does not become usual while nobody has mended it.
+const LONGEST_NEWS: u64 = 24 * HOUR;
 const TIMES_THE_USUAL: f64 = 5.0;
 const MIN_BAD: f64 = 5.0;
 /// A short window without bad events says that they are over if it should have had this many.
@@ -53,18 +55,20 @@ pub(super) struct Excess {
 
 impl Rule {
     /// `count` takes seconds since 1970, and no long window begins before `during`. The limit is lower for a signal
-    /// that `was_abnormal`, so that it does not flap.
+    /// that is abnormal already, so that it does not flap.
     pub(super) fn excess(
         &self,
         count: impl Fn(Range<u64>) -> Events,
         during: Range<u64>,
-        was_abnormal: bool,
+        abnormal_since: Option<u64>,
     ) -> Option<Excess> {
-        let now = during.end;
+        let (now, was_abnormal) = (during.end, abnormal_since.is_some());
+        let found_at = abnormal_since.map_or(now, |since| since.clamp(now.saturating_sub(LONGEST_NEWS), now));
         LONG_WINDOWS.into_iter().filter(|window| during.start + window <= now).find_map(|window| {
             let start = now - window;
             let seen = Some(count(start..now)).filter(|seen| seen.bad.round() >= MIN_BAD)?;
-            let usual = count(start.saturating_sub(PAST)..start);
+            let past_end = found_at.saturating_sub(window);
+            let usual = count(past_end.saturating_sub(PAST)..past_end);
             let ceiling = if self.is_never_usual { usual.share().midpoint(1.0) } else { f64::MAX };
             let limit = (TIMES_THE_USUAL * usual.share()).min(ceiling).max(self.floor);
             let limit = if was_abnormal { limit.midpoint(usual.share()) } else { limit };
@@ -92,6 +96,12 @@ impl Excess {
             if usual.is_empty() { String::new() } else { format!(", against {:.1}% before", 100.0 * usual.share()) };
         format!("{:.0} of {:.0} {events} in the last {window} {fault}{past}", seen.bad, seen.all)
     }
+
+    /// Such as `12 errors in the last 6 minutes, against 0.1 in such a time before`. All events are seconds here.
+    pub(super) fn rate_in_words(&self, events: &str) -> String {
+        let (window, usual) = (in_words(Duration::from_secs(self.window)), self.usual.share() * self.window as f64);
+        format!("{:.0} {events} in the last {window}, against {usual:.1} in such a time before", self.seen.bad)
+    }
 }
 
 #[cfg(test)]
@@ -108,7 +118,7 @@ mod tests {
             let bad = numbers.clone().filter(|number| is_bad(*number, (NOW - number * pause) / MINUTE));
             Events { bad: bad.count() as f64, all: numbers.count() as f64 }
         };
-        ERRORS.excess(count, 0..NOW, false).map(|excess| excess.window / MINUTE)
+        ERRORS.excess(count, 0..NOW, None).map(|excess| excess.window / MINUTE)
     }
 
     #[test]
@@ -132,7 +142,7 @@ mod tests {
                 let seconds = times.end.min(start + 90).saturating_sub(times.start.max(start)) as f64;
                 Events { all: seconds, bad: seconds }
             };
-            assert!(ERRORS.excess(count, 0..NOW, false).is_none(), "{} s ago", NOW - start);
+            assert!(ERRORS.excess(count, 0..NOW, None).is_none(), "{} s ago", NOW - start);
         }
     }
 

@@ -61,7 +61,7 @@ signals! {
         "90% of the kernel's tracked connections, open files or processes are in use";
     LOOKUPS_FAILING: "lookups-failing", Host, Cause,
         "half of its containers' look-ups fail, of outside names that used to work";
-    HOST_BUSY: "host-busy", Host, Hint, "it has a slow service, and processes wait for CPU, memory or disk";
+    HOST_BUSY: "host-busy", Host, Hint, "most of its sites are slow, and processes wait for CPU, memory or disk";
     PORT_CLOSED: "port-closed", Host, Symptom, "no other host reaches a port of its proxy, although visitors use it";
     DISK_FILLING: "disk-filling", Host, Forecast,
         "its bytes or inodes have reached `alerts.disk-percent`, or steady growth fills the disk within ten days";
@@ -71,6 +71,9 @@ signals! {
         "a process of a running task was killed for lack of memory within 15 minutes";
     TASK_LIMIT: "task-limit", Service, Cause,
         "a task can open no more files, or was refused a process within 15 minutes";
+    FROZEN: "frozen", Service, Cause, "a signal has stopped a process of a task for a minute";
+    UNKNOWN_NAME: "unknown-name", Service, Cause,
+        "for three minutes, a task keeps looking up a name without a dot that nobody knows";
     THROTTLED: "throttled", Service, Hint, "its limit of CPU holds a task back for a quarter of the time";
     TASK_BUSY: "task-busy", Service, Hint, "it is slow, and a task waits for CPU, memory or disk; needs cgroup v2";
     RESTARTS: "restarts", Service, Symptom, "its tasks have failed three times in an hour, or four times in a day";
@@ -81,6 +84,7 @@ signals! {
     ERRORS: "errors", Service, Symptom, "2% of its requests fail, and five times as many as usual";
     SLOW: "slow", Service, Symptom,
         "its checked page takes a second and four times as long as usual, or half of all requests take 1.2 seconds";
+    LOG_ERRORS: "log-errors", Service, Symptom, "its log keeps reporting errors, five times as many as usual";
     DOMAIN: "domain", Service, Symptom, "a DNS record of its domain does not lead to the swarm, and all once did";
     DOMAIN_UNKNOWN: "domain-unknown", Service, Hint,
         "a public domain has no DNS record, and has never led to the swarm";

@@ -392,6 +392,8 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
             notes.push(format!("{}: {}", row.name, row.health.summary));
         } else if let Some(fault) = view.verdict(&service.id).and_then(|verdict| verdict.fault.as_ref()) {
             warnings.push(format!("{}: {}", row.name, fault.says));
+        } else if let Some(degraded) = crate::verdict::of_signals(view, service) {
+            warnings.push(format!("{}: {}", row.name, degraded.summary));
         }
     }
     let (outcome, exit_code) = match faults.is_empty() {

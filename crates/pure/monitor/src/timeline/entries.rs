@@ -21,6 +21,8 @@ use crate::sentences;
 
 /// Limit of a sentence, in characters.
 const MAX_TEXT: usize = 1500;
+/// This word comes before the fields that an update of a service has changed.
+pub(crate) const CHANGED_FIELDS: &str = "Changed:";
 
 /// The id is that of the kind and subject. Entries from the log get their position in it as well.
 pub(super) fn entry(view: &View, at: Timestamp, kind: &str, subject: &str, tone: Tone, text: &str) -> TimelineEntry {
@@ -85,7 +87,8 @@ pub fn of_docker_event(
                     .into_iter()
                     .map(|change| change.field),
             );
-            let fields = if fields.is_empty() { String::new() } else { format!(" Changed: {}.", fields.join(", ")) };
+            let fields =
+                if fields.is_empty() { String::new() } else { format!(" {CHANGED_FIELDS} {}.", fields.join(", ")) };
             // A stack's rollout has entries of its own.
             let stack = view.get::<Stack>(crate::services::stack_of(new));
             let is_deploy =

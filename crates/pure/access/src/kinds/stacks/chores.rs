@@ -52,9 +52,16 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
     }
     let mut services = Vec::from_iter(names.iter().filter_map(|name| present.live.get(name.as_str()).copied()));
     let mut warnings = Vec::new();
-    for job in services.extract_if(.., |service| wish.chore != Chore::Pull && runs_once(request.view, service)) {
+    let is_typed = |service: &Service| wish.services.iter().any(|typed| typed == service.spec.short_name());
+    let is_left_alone = |service: &Service| match wish.chore {
+        Chore::Pull => false,
+        // The user may mean a worker that should not have ended.
+        Chore::Restart if is_typed(service) && !is_one_off(&service.spec) => false,
+        Chore::Restart | Chore::Start | Chore::Stop => runs_once(request.view, service),
+    };
+    for job in services.extract_if(.., |service| is_left_alone(service)) {
         let name = job.spec.short_name();
-        if wish.services.iter().any(|typed| typed == name) {
+        if is_typed(job) {
             warnings.push(format!("{name} runs only once, so it is left as it is: `skep run {name}` repeats it"));
         }
     }
