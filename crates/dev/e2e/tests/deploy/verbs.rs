@@ -66,23 +66,6 @@ fn a_stack_stops_and_starts_in_order_shows_a_page_and_repeats_no_migration() {
 }
 
 #[test]
-fn a_program_that_has_ended_well_is_restarted_only_by_its_name() {
-    let Some(shell) = swarm(1, 0) else { return };
-    let compose = "
-services:
-  web: {image: busybox, init: true, command: sleep 1d}
-  worker: {image: busybox, restart: on-failure, command: echo begun}";
-    let shop = Project::new(&shell, "shop", compose);
-    shop.deploy(0);
-    let runs = || shop.sh("docker service ps -q shop_worker | wc -l").ok();
-    shell.soon("skep ps -p shop", "worker: exited");
-    shop.exits(0, "skep restart");
-    assert_eq!(runs(), "1");
-    shop.exits(0, "skep restart worker");
-    assert_eq!(runs(), "2");
-}
-
-#[test]
 fn the_restart_of_a_server_that_crashes_at_each_start_ends() {
     let Some(shell) = swarm(1, 0) else { return };
     let compose = "

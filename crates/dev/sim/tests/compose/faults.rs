@@ -198,6 +198,9 @@ fn a_worker_exits_with_zero() {
     shop.swarm.commit(vec![Change::SetTaskStatus(vec![TaskReport { task_id: task.id.clone(), status }])]);
     shop.pass_minutes(1);
     assert_named(&shop, "task-failing/shop_worker", "shop_worker", "has exited with code 0");
+    assert!(shop.explain("shop_worker").findings[0].advice.contains("`skep restart -p shop worker`"));
+    shop.swarm.restart("worker");
+    assert_ends(&mut shop, 1);
 }
 
 #[test]

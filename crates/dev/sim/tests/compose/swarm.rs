@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_access::kubernetes::User;
 use skep_access::{
-    Caller, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken, Reply,
-    TargetContent, admit,
+    Caller, Chore, ChoreWish, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken,
+    Reply, TargetContent, admit,
 };
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
@@ -127,6 +127,13 @@ impl Swarm {
         }
         let deployment = Deployment { consent, ..Deployment::new(translation.wish, "root") };
         self.try_write(&Intent::Deploy(Box::new(deployment)), is_plan)
+    }
+
+    /// Does what `skep restart SERVICE` does.
+    pub(crate) fn restart(&mut self, service: &str) {
+        let (stack, services) = ("shop".to_owned(), vec![service.to_owned()]);
+        let wish = ChoreWish { chore: Chore::Restart, stack, services, no_deps: false, grace: None };
+        self.write(&Intent::Chore(wish), false);
     }
 
     pub(crate) fn enable_kubernetes(&mut self) {

@@ -8,6 +8,7 @@ use skep_model::automation::scale::Scale;
 use skep_model::reference::Reference;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::service::{Mode, Service};
+use skep_model::signals::Signals;
 use skep_model::stack::chores::{PulledTags, ServiceStop};
 use skep_model::stack::previews::Preview;
 use skep_model::stack::{Condition, Content, Gate, Stack};
@@ -55,8 +56,7 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
     let is_typed = |service: &Service| wish.services.iter().any(|typed| typed == service.spec.short_name());
     let is_left_alone = |service: &Service| match wish.chore {
         Chore::Pull => false,
-        // The user may mean a worker that should not have ended.
-        Chore::Restart if is_typed(service) && !is_one_off(&service.spec) => false,
+        Chore::Restart if is_typed(service) && has_ended_unusually(request.view, service) => false,
         Chore::Restart | Chore::Start | Chore::Stop => runs_once(request.view, service),
     };
     for job in services.extract_if(.., |service| is_left_alone(service)) {
@@ -142,6 +142,11 @@ pub(super) fn runs_once(view: &View, service: &Service) -> bool {
     let is_done = tasks().any(|task| has_ended_well(service, task)) && !tasks().any(|task| task.is_live());
     let is_idle = view.is_scheduled(&service.spec) || view.service_stop(&service.id).is_some();
     !is_idle && (is_one_off(&service.spec) || is_done)
+}
+
+/// Whether it has the signal `exited`, whose advice is a restart.
+fn has_ended_unusually(view: &View, service: &Service) -> bool {
+    view.only::<Signals>().abnormal.contains_key(&format!("exited/{}", service.spec.name))
 }
 
 /// Adds the services that have `restart: true` in their `depends_on`.
