@@ -80,7 +80,8 @@ fn errors_that_only_the_log_has_stay_an_alert_until_they_end() {
 fn the_errors_of_a_services_setup_do_not_make_later_ones_usual() {
     let mut shop = Watched::with(|it| it.logged_errors = 4);
     shop.conditions.logged_errors = 0;
-    shop.pass_minutes(60);
+    // The errors have lasted through the deploy, half an hour in all.
+    shop.pass_minutes(100);
     shop.conditions.logged_errors = 1;
     shop.pass_minutes(6);
     assert_named(&shop, "task-failing/shop_web", WEB, "The log of shop_web has");
