@@ -189,7 +189,7 @@ impl<'a> Graph<'a> {
         let mut changes =
             Vec::from_iter(timeline.iter().rev().filter(|it| !it.subject.is_empty() && is_on_graph(&it.subject)));
         changes.retain(|entry| entry.kind != "service" || entry.text.contains(CHANGED_FIELDS));
-        // One change has several entries, such as the request, its start and its result.
+        // The timeline has several entries for one change: its request, its start and its result.
         let mut known = BTreeSet::new();
         changes.retain(|entry| known.insert((&entry.subject, entry.kind == "change")));
         let time = |entry: &TimelineEntry| Timestamp::parse_rfc3339(&entry.time).unwrap_or_default();

@@ -10,7 +10,7 @@ use skep_model::text::plain;
 
 use super::reader::parse;
 
-/// Of more new bytes only so many are read, and their count stands for all.
+/// Limit of the bytes that one call reads. The errors among them are scaled up to all new bytes.
 const MAX_READ_BYTES: u64 = 128 << 10;
 
 #[derive(Debug, Default)]
