@@ -11,6 +11,8 @@ use crate::output::{Line, to_stderr};
 use crate::start_log::StartLog;
 
 pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// A longer gap between two answers is a pause of the manager or of this process, and no time at fault.
+const LONGEST_POLL: Duration = Duration::from_secs(5);
 /// Time that started tasks must last.
 const LASTING: Duration = Duration::from_secs(5);
 /// A fault from before the command, or a program that exits until its database answers, needs this time to pass. It is
@@ -76,8 +78,7 @@ impl Comeback {
             to_stderr(&Vec::from_iter(lines.iter().map(|text| Line::text(&format!("{shown_name} | {text}")))));
         }
         if tone >= Tone::Warning {
-            // A pause of the manager or of this process is no time at fault.
-            self.time_at_fault += passed.min(LASTING);
+            self.time_at_fault += passed.min(LONGEST_POLL);
         }
         ensure!(self.time_at_fault < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
         Ok(())

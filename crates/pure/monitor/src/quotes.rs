@@ -13,6 +13,7 @@ use skep_model::time::in_words;
 use skep_store::View;
 
 use crate::causes;
+use crate::saturation::NOISY_START;
 
 /// Number of a log's last lines among which errors are looked for.
 pub const READ_LINES: usize = 500;
@@ -21,8 +22,6 @@ const MAX_TASKS: usize = 3;
 const MAX_QUOTES: usize = 3;
 const MAX_LETTERS: usize = 300;
 const BEFORE_TROUBLE: Duration = Duration::from_mins(15);
-/// The errors of this time after a start are over once the task has run for longer.
-const NOISY_START: Duration = Duration::from_secs(30);
 /// Without a finding, older errors are over.
 const WITHOUT_TROUBLE: Duration = Duration::from_mins(2);
 

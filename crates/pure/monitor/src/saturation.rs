@@ -2,6 +2,7 @@
 //! since 1970.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use skep_model::signals::{ContainerSaturation, HostSaturation, UnknownNames};
 use skep_model::task::Task;
@@ -18,8 +19,8 @@ const NOTABLE_PERCENT: u64 = 50;
 const NOTABLE_PRESSURE: f64 = 10.0;
 /// Seconds without a failed look-up after which those before are over.
 pub(crate) const LOOKUP_PAUSE: u64 = 100;
-/// Seconds after a task's start in which its errors do not count. Many programs wait for their database so.
-const NOISY_START: u64 = 60;
+/// Time after a task's start in which its errors do not count. Many programs log errors until their database answers.
+pub(crate) const NOISY_START: Duration = Duration::from_mins(1);
 /// The name of the series that has a point whenever logs were looked at.
 pub(crate) const LOGS_READ: &str = "logs-read";
 
@@ -97,9 +98,10 @@ impl Saturation {
     pub(crate) fn record_log_errors(&self, view: &View, earlier: &Self, history: &mut History) {
         history.record(LOGS_READ, earlier.at..=self.at, Usage::default());
         for (id, state) in self.tasks.iter().filter(|(_, state)| state.last.error_lines > 0) {
-            let Some(task) = view.task(id).filter(|task| started_at(task, self.at) + NOISY_START <= earlier.at) else {
+            let Some(task) = view.task(id) else { continue };
+            if earlier.at < started_at(task, self.at) + NOISY_START.as_secs() {
                 continue;
-            };
+            }
             let before = earlier.tasks.get(id).map_or(0, |state| state.last.error_lines);
             let mut rates = [0.0; Usage::FIELDS];
             rates[0] =

@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use skep_control::membership;
 use skep_model::access::{Role, Token};
-use skep_model::alerts::Silence;
+use skep_model::alerts::{Problems, Silence};
 use skep_model::assignment::TaskReport;
 use skep_model::node::{Availability, NodeSpec};
-use skep_model::resource::Resource;
+use skep_model::resource::{ONLY, Resource};
 use skep_model::service::Mode;
+use skep_model::settings::Settings;
 use skep_model::signals::{DomainAnswer, Fill};
 use skep_model::task::{TaskState, TaskStatus};
+use skep_model::timeline::TimelineEntry;
+use skep_monitor::notices::Notifier;
 use skep_monitor::signals::Watch;
 use skep_monitor::silences::silenced_until;
 use skep_store::Change;
@@ -85,6 +88,65 @@ fn the_errors_of_a_services_setup_do_not_make_later_ones_usual() {
     shop.conditions.logged_errors = 1;
     shop.pass_minutes(6);
     assert_named(&shop, "task-failing/shop_web", WEB, "The log of shop_web has");
+}
+
+/// Returns the alerts that are sent when that of the site follows that of its database.
+fn sent_after_the_databases_alert(shop: &mut Watched) -> Vec<String> {
+    let mut settings = Settings::default();
+    settings.set("alerts.ntfy", Some("http://ntfy.test/topic".into())).unwrap();
+    shop.swarm.commit(vec![shop.swarm.view().put(Resource::new(ONLY, settings))]);
+    let (mut notifier, mut present, mut sent) = (Notifier::default(), Problems::new(), Vec::new());
+    let mut now = shop.swarm.now;
+    for key in ["task-failing/shop_db", "task-failing/shop_web"] {
+        present.insert(key.to_owned(), String::new());
+        for _ in 0..120 {
+            now = now.plus(Duration::from_secs(1));
+            for notice in notifier.step(shop.swarm.view(), &present, true, now) {
+                sent.extend(notice.started.keys().cloned());
+                notifier.sent(&notice, true, now);
+            }
+        }
+    }
+    sent
+}
+
+#[test]
+fn errors_in_a_log_follow_from_the_database_but_a_lost_replica_is_news() {
+    let mut compose = shop("node1");
+    compose["services"]["web"]["restart"] = "no".into();
+    compose["services"]["web"]["deploy"]["replicas"] = 2.into();
+    let mut shop = Watched::new();
+    shop.deploy(&compose);
+    shop.pass_minutes(10);
+    shop.conditions.logged_errors = 1;
+    shop.pass_minutes(6);
+    assert_eq!(sent_after_the_databases_alert(&mut shop), ["task-failing/shop_db"]);
+    shop.swarm.crash("web");
+    shop.pass_minutes(1);
+    assert_eq!(sent_after_the_databases_alert(&mut shop), ["task-failing/shop_db", "task-failing/shop_web"]);
+}
+
+#[test]
+fn explain_names_each_change_on_the_graph_once_and_the_newest_first() {
+    let mut shop = after(7, |it| it.failing_request = 2);
+    let entries = [
+        ("change", "shop", "anna deployed shop."),
+        ("deploy", "shop", "Revision 2 has begun."),
+        ("deploy", "shop", "Revision 2 is deployed."),
+        ("deploy", "blog", "Another stack is deployed."),
+        ("service", "shop_web", "A task has started."),
+        ("change", "shop_db", "anna restarted shop_db."),
+    ];
+    let time = shop.swarm.now.minus(Duration::from_mins(9)).sortable();
+    shop.timeline = Vec::from_iter(entries.map(|(kind, subject, text)| TimelineEntry {
+        time: time.clone(),
+        kind: kind.into(),
+        subject: subject.into(),
+        text: text.into(),
+        ..TimelineEntry::default()
+    }));
+    let expected = ["Changed 9 minutes ago: anna restarted shop_db.", "Changed 9 minutes ago: Revision 2 is deployed."];
+    assert_eq!(shop.explain(WEB).past, expected);
 }
 
 #[test]
@@ -324,6 +386,14 @@ fn a_disk_warns_by_its_time_left_and_again_when_it_is_full() {
     assert!(!shop.alerts.contains_key("disk-full/node1"));
     shop.pass_minutes(45);
     assert_named(&shop, "disk-full/node1", "shop_db", "is full");
+}
+
+#[test]
+fn a_disk_that_fills_within_half_an_hour_warns_in_time_and_one_large_image_does_not() {
+    let steps_of_half_an_hour = 30.0 * 12.0;
+    let filling = after(12, |it| it.disk_growth_per_step = DISK_BYTES as f64 / 2.0 / steps_of_half_an_hour);
+    assert_named(&filling, "disk-filling/node1", "shop_db", "It may be full in 1");
+    assert_eq!(after(12, |it| it.usage.disk += DISK_BYTES as f64 / 5.0).all_alerts, [].into());
 }
 
 #[test]

@@ -12,6 +12,7 @@ use skep_model::doctor::ProbeReport;
 use skep_model::explain::{Explanation, Listener};
 use skep_model::signals::{ContainerSaturation, DomainAnswer, HostSaturation, UnknownNames, host_mark};
 use skep_model::stack::Outcome;
+use skep_model::timeline::TimelineEntry;
 use skep_model::usage::{RequestCounts, Sample, Usage};
 use skep_model::verdict::{HostAnswer, PageAnswer};
 use skep_model::{NodeId, Timestamp};
@@ -57,6 +58,8 @@ pub(crate) struct Watched {
     pub(crate) alerts: Problems,
     /// All problems since the deploy.
     pub(crate) all_alerts: Problems,
+    /// The changes that `explain` is given, the oldest first.
+    pub(crate) timeline: Vec<TimelineEntry>,
     pub(crate) watch: Watch,
     pub(crate) leader: NodeId,
     metrics: Metrics,
@@ -113,6 +116,7 @@ impl Watched {
             conditions,
             alerts: Problems::new(),
             all_alerts: Problems::new(),
+            timeline: Vec::new(),
             watch: Watch::default(),
             leader: node_id(1),
             metrics: Metrics::default(),
@@ -142,7 +146,7 @@ impl Watched {
         let (view, now) = (self.swarm.view(), self.swarm.now);
         let service = view.service_named(service).expect("the service exists");
         let mut explanation = skep_control::explain(view, service, now);
-        causes::explain(view, service, &self.alerts, &[], &mut explanation, now);
+        causes::explain(view, service, &self.alerts, &self.timeline, &mut explanation, now);
         explanation
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;
 use skep_model::alerts::Problems;
 use skep_model::service::Service;
@@ -62,6 +63,5 @@ impl KnownCauses {
 fn only_logs_errors(view: &View, service: &Service) -> bool {
     let first = signals::of(view, Subject::Service, &service.spec.name).find(|it| it.signal.needs_action());
     let has_fault = view.verdict(&service.id).is_some_and(|verdict| verdict.fault.is_some());
-    let mut live = view.tasks_of_service(&service.id).filter(|task| task.is_live());
-    first.is_some_and(|it| it.signal.kind == LOG_ERRORS.kind) && !has_fault && live.all(|task| view.is_up(task))
+    first.is_some_and(|it| it.signal.kind == LOG_ERRORS.kind) && !has_fault && is_healthy(view, service)
 }
