@@ -114,6 +114,15 @@ pub(crate) fn answer(status: StatusCode, text: impl Into<Bytes>) -> Response {
     response
 }
 
+/// Removes the body of an answer to HEAD. Its length stays in the header, as for GET.
+pub(crate) fn drop_for_head(response: &mut Response) {
+    if let Body::Whole(bytes) = std::mem::take(response.body_mut())
+        && !bytes.is_empty()
+    {
+        response.headers_mut().entry(http::header::CONTENT_LENGTH).or_insert(bytes.len().into());
+    }
+}
+
 /// Returns a response whose body is the name of its status, spelled as Go and therefore Traefik spell it.
 pub(crate) fn status(status: StatusCode) -> Response {
     match status {

@@ -42,6 +42,8 @@ pub(crate) async fn serve(
     let config = &*table.plan.config;
     // A retiring proxy asks an HTTP/1 client to send the next request on a new connection.
     let is_last = request.version() < Version::HTTP_2 && table.is_retiring.load(Relaxed);
+    // hyper leaves the body of an answer to HEAD out only in HTTP/1.
+    let must_drop_body = request.version() >= Version::HTTP_2 && request.method() == http::Method::HEAD;
     let (request, unread) = unread::watch(request);
     let (mut head, body) = request.into_parts();
     let mut record = Recorded::begin(&client, &head);
@@ -113,6 +115,9 @@ pub(crate) async fn serve(
     unread.discard(&response);
     if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         header::set(response.headers_mut(), CONNECTION, "close");
+    }
+    if must_drop_body {
+        body::drop_for_head(&mut response);
     }
     Ok(response.map(|body| {
         record.body = body;

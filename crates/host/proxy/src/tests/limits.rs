@@ -155,6 +155,20 @@ async fn a_client_that_reads_only_after_sending_gets_its_refusal() {
 }
 
 #[tokio::test]
+async fn the_proxys_own_answer_to_head_in_http2_has_a_length_and_no_body() {
+    let task = Server::start("a");
+    let host = Host::serving(APP, &[&task]);
+    let stream = TokioIo::new(host.connect().await);
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::head("http://unknown/").body(String::new()).unwrap();
+    let response = sender.send_request(request).await.unwrap();
+    assert_eq!(response.status(), 404);
+    assert_eq!(response.headers()["content-length"], "19");
+    assert_eq!(http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes(), "");
+}
+
+#[tokio::test]
 async fn a_refused_upload_in_http2_is_not_reset() {
     let task = Server::start("a");
     let host = Host::serving(APP, &[&task]);
