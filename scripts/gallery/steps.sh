@@ -53,7 +53,7 @@ failed_version() {
     deploy || status=$?
     case $status in
         3) ;;
-        4) skep stack rollback "$STACK" ;;
+        4) skep rollback "$STACK" ;;
         *) fail "the deploy of a broken image has exited with $status" ;;
     esac
     use_image "$MAIN" "$(image_of "$MAIN")-next"
@@ -61,7 +61,7 @@ failed_version() {
 
 rollback_with_data() {
     [ -n "$HAS_VOLUMES" ] || { skip; return; }
-    skep stack rollback "$STACK" "$revision_before" --with-data --yes
+    skep rollback "$STACK" "$revision_before" --with-data --yes
     use_image "$MAIN" "$(image_of "$MAIN")"
     expected=$count_before
 }

@@ -26,7 +26,7 @@ pub(crate) struct Options {
     /// restart. The swarm mixes both default releases, so no release can be named
     #[arg(long, requires = "package", conflicts_with = "suites")]
     swarm: bool,
-    /// Test only `skep swarm upgrade`; with --package, only its upgrade from the released programs
+    /// Test only `skep upgrade`; with --package, only its upgrade from the released programs
     #[arg(long, conflicts_with = "swarm")]
     upgrade: bool,
     /// Directory for the hosts' disks, 3 GiB per release [default: vm in the target folder]

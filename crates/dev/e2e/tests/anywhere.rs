@@ -103,7 +103,7 @@ fn a_worker_behind_a_router_is_told_what_to_set_and_then_takes_part_in_everythin
             for host in $HOST2 $HOST3; do docker -H $host swarm join --token $token $NODE1; done")
         .ok();
     publish_on(&shell, 3);
-    shell.soon("skep service explain web", TURN_ON);
+    shell.soon("skep explain web", TURN_ON);
     shell.soon("skep network doctor | grep -A1 'node3 is behind NAT'", TURN_ON);
     let tunnel_sockets = "skep lab exec --name $LAB node1 -- ss -Huan | grep -c :4790 || true";
     assert_eq!(shell.sh(tunnel_sockets).ok(), "0");

@@ -167,7 +167,7 @@ fn at_90_percent_old_images_go_and_every_kept_revision_starts_without_a_registry
     // Each rollback is a revision, which pushes out the one that it repeats.
     for revision in OLD_REVISIONS + 1..=ids.len() {
         leave_free(lab, 2, 10);
-        shell.sh(&format!("skep stack rollback app {revision}")).ok();
+        shell.sh(&format!("skep rollback app {revision}")).ok();
         assert_eq!(shell.sh("docker exec app_web.1 cat /name").ok(), format!("{APP}:{revision}"));
     }
 }

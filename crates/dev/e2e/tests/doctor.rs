@@ -1,4 +1,4 @@
-//! `skep network doctor`: reports which packets do not get from host to host, and what to do.
+//! `skep doctor`: reports which packets do not get from host to host, and what to do.
 
 use std::process::Command;
 

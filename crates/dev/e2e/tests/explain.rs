@@ -1,4 +1,4 @@
-//! `skep service explain`: why a service is not as its spec asks, over the daemon's API.
+//! `skep explain`: why a service is not as its spec asks, over the daemon's API.
 
 use std::process::Command;
 
@@ -169,16 +169,16 @@ fn the_first_line_names_the_cause_of_every_breakage_of_a_shop() {
     shop.sh("docker commit --change 'ENV VERSION=2' $(docker create busybox true) app:1").ok();
 
     let names_cause = |name: &str, cause: &str| {
-        shop.soon(&format!("skep service explain {name} | head -n 1"), cause);
-        assert_eq!(shop.sh(&format!("skep service explain --exit-code {name}")).code, 1, "{name}");
+        shop.soon(&format!("skep explain {name} | head -n 1"), cause);
+        assert_eq!(shop.sh(&format!("skep explain --exit-code {name}")).code, 1, "{name}");
     };
     let [others @ .., (pinned, _, cause_of_pinned)] = BROKEN;
     for (name, _, cause) in others {
         names_cause(name, cause);
     }
-    shop.soon("skep service explain well", "listeners on port 80 in 2 running tasks");
-    shop.says("skep service explain --exit-code well && echo passed", "passed");
-    shop.says("skep service explain app-crash && echo passed", "passed");
+    shop.soon("skep explain well", "listeners on port 80 in 2 running tasks");
+    shop.says("skep explain --exit-code well && echo passed", "passed");
+    shop.says("skep explain app-crash && echo passed", "passed");
     let age = shop.sh("docker images --format {{.CreatedAt}} skep/whoami").ok();
     assert!(age.starts_with("20"), "{age}");
     shop.sh("skep service rm").fails("run `docker service rm`");

@@ -101,7 +101,7 @@ fn built_deploys_that_are_larger_than_the_disk_together_all_fit_and_the_oldest_k
         project.exits(0, "skep deploy --monitor 0s");
     }
     let oldest = DEPLOYS - KEPT_REVISIONS + 1;
-    project.exits(0, &format!("skep stack rollback shop {oldest}"));
+    project.exits(0, &format!("skep rollback shop {oldest}"));
     assert_eq!(project.inside("web", "cat /version"), oldest.to_string());
     shell.sh("docker run --rm mine ls /mine").ok();
 }

@@ -1,4 +1,4 @@
-//! `skep node drain`, `skep node activate` and `skep swarm upgrade`, with the examples of the manual.
+//! `skep node drain`, `skep node activate` and `skep upgrade`, with the examples of the manual.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn a_drain_waits_for_tasks_and_data_and_names_what_cannot_leave() {
     shell.lab.lab(&["kill", "node2"]).ok();
     shell.lab.await_node(1, 2, "Down");
     shell.sh("skep node activate --timeout 1s node2").fails("still down after 1 s");
-    shell.sh("skep swarm upgrade --force /bin/true").fails("node node2 is down");
+    shell.sh("skep upgrade --force /bin/true").fails("node node2 is down");
     shell.lab.lab(&["start", "node2"]).ok();
     shell.says(example("node activate"), "node2 is active and ready.");
     shell.says("docker node inspect -f '{{.Status.State}} {{.Spec.Availability}}' node2", "ready active");
@@ -93,7 +93,7 @@ fn an_upgrade_under_load_restarts_no_task_and_can_be_repeated() {
     }
     shell.says(&format!("grep swarm.upgrade {}/audit.log", shell.lab.data_root(1).display()), "uid=0");
     shell.lab.lab(&["restart", "node3"]).ok();
-    shell.soon("skep swarm upgrade --force --format '{{.Outcome}}' skep", "current\ncurrent\ncurrent");
+    shell.soon("skep upgrade --force --format '{{.Outcome}}' skep", "current\ncurrent\ncurrent");
 }
 
 #[test]
@@ -102,8 +102,8 @@ fn an_upgrade_takes_the_hosts_file_from_a_release_and_checks_its_sum() {
     let pack = "name=skep-9.0.0-$(uname -m)-linux; mkdir -p $name/bin release; cp $SKEP $name/bin/skep
         echo >>$name/bin/skep; tar -c $name | gzip -1 >release/$name.tar.gz; cd release; sha256sum * >SHA256SUMS";
     shell.sh(&format!("{pack}; cd ..; cp -r release damaged; echo | tee -a damaged/*.gz")).ok();
-    shell.sh("skep swarm upgrade --yes damaged").fails("does not match SHA256SUMS");
-    shell.says("skep swarm upgrade --yes --monitor 1s file://$PWD/release", "upgraded");
+    shell.sh("skep upgrade --yes damaged").fails("does not match SHA256SUMS");
+    shell.says("skep upgrade --yes --monitor 1s file://$PWD/release", "upgraded");
     shell.sh(&format!("cmp skep-9*/bin/skep {}", program(&shell, 1))).ok();
 }
 
@@ -153,7 +153,7 @@ fn a_bad_program_stops_at_the_first_host_which_gets_its_old_one_back() {
     let tasks = shell.sh(TASKS).ok();
     let shared = program(&shell, 1);
 
-    shell.sh("skep swarm upgrade crashes").fails("use --yes");
+    shell.sh("skep upgrade crashes").fails("use --yes");
     for (arguments, reason) in [
         ("huge", "exceeds the limit of 1024 MiB"),
         ("--sha256 00 crashes", "not that of --sha256"),
@@ -164,7 +164,7 @@ fn a_bad_program_stops_at_the_first_host_which_gets_its_old_one_back() {
         ("outdated", "reads state format 1"),
         ("choosy", "refuses this daemon's configuration"),
     ] {
-        shell.sh(&format!("skep swarm upgrade --force {arguments}")).fails(reason);
+        shell.sh(&format!("skep upgrade --force {arguments}")).fails(reason);
     }
     let path = format!("/skep/program/staged?state-format=1&digest={:064}", 0);
     let (status, answer) = shell.lab.api("PUT", &path, &serde_json::json!("damaged"));
@@ -179,7 +179,7 @@ fn a_bad_program_stops_at_the_first_host_which_gets_its_old_one_back() {
     ] {
         shell.sh("skep node activate node2").ok();
         let stopped = format!("stopped at node2: the new daemon {reason}; the old program was put back");
-        shell.sh(&format!("skep swarm upgrade --force {arguments}")).fails(&stopped);
+        shell.sh(&format!("skep upgrade --force {arguments}")).fails(&stopped);
         shell.sh(&format!("cmp $SKEP {}", program(&shell, 2))).ok();
     }
     assert_eq!(program(&shell, 1), shared);
@@ -193,7 +193,7 @@ fn with_a_key_no_host_takes_a_file_that_another_has_signed_or_changed() {
     shell
         .sh("for key in own other; do minisign -GW -p $key.pub -s $key; done; skep settings set upgrade.key=@own.pub")
         .ok();
-    let check = "skep swarm upgrade --dry-run skep";
+    let check = "skep upgrade --dry-run skep";
     shell.sh(&format!("cp $SKEP skep; {check}")).fails("demands a signature");
     shell.sh("echo >>skep").ok();
     shell.soon(&format!("minisign -Ss other -m skep; {check} --node node2"), "is not signed with the key");

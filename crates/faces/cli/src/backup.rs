@@ -23,7 +23,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   skep backup target set /mnt/backups --schedule @daily >recovery.key
   skep backup now
   skep backup status
-  skep backup recover /mnt/backups --recovery-key-file recovery.key    on an empty host";
+  skep backup restore data                                            the newest snapshot of a volume
+  skep backup recover /mnt/backups --recovery-key-file recovery.key   on an empty host";
 
 #[derive(Subcommand)]
 pub enum BackupCommand {
@@ -59,13 +60,13 @@ pub enum BackupCommand {
     #[command(after_help = "Examples:
   skep backup now shop_data
   skep backup now --stack shop")]
-    #[command(visible_aliases = ["create", "run"])]
+    #[command(aliases = ["create", "run"])]
     Now(BackupArgs),
     /// List the snapshots in the backup target, oldest first
     ///
     /// A snapshot's consistency is paused (the files of one instant, as after a power failure), hook (the output of a
     /// command such as pg_dump) or live (files that may be of different instants).
-    #[command(visible_aliases = ["list", "snapshots"])]
+    #[command(aliases = ["list", "snapshots"])]
     Ls(SnapshotsArgs),
     /// Restore volumes from the backup target, in place or under a new name
     ///
@@ -80,7 +81,7 @@ pub enum BackupCommand {
   skep backup restore shop_data --snapshot 4f2a91c0 --as monday   an older one, as a new volume
   skep backup restore --stack shop                                all volumes of a stack
   skep backup restore shop_uploads --path 2026/logo.png           one file")]
-    #[command(visible_alias = "load")]
+    #[command(alias = "load")]
     Restore(RestoreArgs),
     /// List a folder in a snapshot
     Files {
@@ -117,22 +118,20 @@ impl BackupCommand {
     }
 }
 
-pub(crate) async fn run(mut daemon: Daemon, mut command: BackupCommand) -> anyhow::Result<()> {
-    // A restore must never reach another swarm by accident.
-    if matches!(command, BackupCommand::State(_)) {
-        daemon.context.get_or_insert_with(|| "default".to_owned());
-    }
+pub(crate) async fn run(daemon: Daemon, command: BackupCommand) -> anyhow::Result<()> {
+    let mut command = match command {
+        BackupCommand::Target(command) => return backup_target::run(&daemon, command).await,
+        BackupCommand::State(command) => return swarm_backup::run(daemon, command).await,
+        other => other,
+    };
     if matches!(command, BackupCommand::Restore(_) | BackupCommand::Recover(_) | BackupCommand::EndRehearsal(_)) {
         daemon.announce()?;
-    }
-    if let BackupCommand::Target(command) = command {
-        return backup_target::run(&daemon, command).await;
     }
     let api = &Api::of(&daemon)?;
     names::read(api, Kind::Volume, command.volumes()).await?;
     match command {
         BackupCommand::Status(list) => status::print(api, &list).await,
-        BackupCommand::Target(_) => unreachable!("some of its commands need no daemon, so it has run above"),
+        BackupCommand::Target(_) | BackupCommand::State(_) => unreachable!("they choose their daemon, above"),
         BackupCommand::Policy { volume, schedule, keep, standby } => {
             let [schedule, keep, standby] = [schedule, keep, standby].map(Option::unwrap_or_default);
             let effect = volume::post(api, &volume, "policy", &PolicyRequest { schedule, keep, standby }).await?;
@@ -147,7 +146,6 @@ pub(crate) async fn run(mut daemon: Daemon, mut command: BackupCommand) -> anyho
         BackupCommand::Cancel { volume } => volume::cancel(api, &volume).await.map(|ended| consent::explain(&ended)),
         BackupCommand::Recover(arguments) => arguments.run(api).await,
         BackupCommand::EndRehearsal(consent) => end_rehearsal(api, &consent).await,
-        BackupCommand::State(command) => swarm_backup::run(api, command).await,
     }
 }
 

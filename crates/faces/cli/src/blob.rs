@@ -42,6 +42,12 @@ pub enum BlobCommand {
         #[command(flatten)]
         wait: WaitFlags,
     },
+    /// Remove those that no service uses
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_parser = NonEmptyStringValueParser::new(), add = complete::blobs())]
+        names: Vec<String>,
+    },
 }
 
 /// `kind` is `secret` or `config`.
@@ -49,6 +55,9 @@ pub(crate) async fn run(daemon: &Daemon, kind: &str, command: BlobCommand) -> an
     let (name, file, wait) = match command {
         BlobCommand::Ls(list) => {
             return crate::listing::blobs(&Api::of(daemon)?, kind, &list).await.and(Ok(ExitCode::SUCCESS));
+        }
+        BlobCommand::Rm { names } => {
+            return Api::of(daemon)?.remove(&format!("/{kind}s"), &names).await.and(Ok(ExitCode::SUCCESS));
         }
         BlobCommand::Set { name, file, wait } => (name, file, wait),
     };

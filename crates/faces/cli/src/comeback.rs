@@ -80,7 +80,7 @@ impl Comeback {
         if tone >= Tone::Warning {
             self.time_at_fault += passed.min(LONGEST_POLL);
         }
-        ensure!(self.time_at_fault < FAULT_TIME, "{name}: {}\nSee `skep service explain {name}`.", health.summary);
+        ensure!(self.time_at_fault < FAULT_TIME, "{name}: {}\nSee `skep explain {name}`.", health.summary);
         Ok(())
     }
 

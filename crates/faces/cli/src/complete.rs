@@ -65,10 +65,10 @@ pub(crate) fn deployed_stacks() -> ArgValueCandidates {
 async fn stack_on_line(api: &Api) -> anyhow::Result<String> {
     let stacks: Vec<StackRow> = api.get("/skep/stacks").await?;
     let line = Line::current();
-    let mut words = line.0.split_whitespace().skip_while(|word| *word != "stack").skip(2);
+    let mut words = line.0.split_whitespace().skip_while(|word| !["stack", "rollback"].contains(word)).skip(1);
     let name = words.find(|word| stacks.iter().any(|stack| stack.name == *word));
     let options = Options {
-        name: name.map(str::to_owned).or(line.flag(&["-p", "--project-name"])),
+        name: name.map(str::to_owned).or(line.flag(&["-p", "--stack", "--project-name"])),
         ..Options::in_folder(&disk::working_directory()?)
     };
     let name = options.name.clone().map_or_else(|| skep_compose::project_name(&Disk::default(), &options), Ok)?;

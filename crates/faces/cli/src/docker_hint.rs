@@ -1,4 +1,4 @@
-//! Points to the docker CLI when skep is given one of its commands.
+//! Handles commands of the docker CLI that skep lacks: passes them on to that program, or points to it.
 
 use std::ffi::OsString;
 
@@ -19,28 +19,41 @@ const GROUPS: [(&str, &str); 8] = [
     ("volume", "create inspect ls list prune rm remove update"),
 ];
 
-/// Returns the hint for a command line whose subcommand skep does not know, if docker has it.
+fn is_among(word: &str, known: &str) -> bool {
+    known.split_whitespace().any(|known| known == word)
+}
+
+/// Returns the first two words if they are a command in one of docker's groups.
+fn in_group(arguments: &[OsString]) -> Option<(&str, &str)> {
+    let (group, verb) = (arguments.get(1)?.to_str()?, arguments.get(2)?.to_str()?);
+    GROUPS.iter().any(|(name, verbs)| *name == group && is_among(verb, verbs)).then_some((group, verb))
+}
+
+/// Whether the docker CLI gets this command line if skep lacks the command. Those of `docker swarm` are never passed
+/// on, because they may be meant for this machine.
+pub fn is_for_docker(arguments: &[OsString]) -> bool {
+    in_group(arguments).is_some_and(|(group, _)| group != "swarm")
+}
+
+/// Returns a command line that has the docker CLI do the job on skep's swarm, if that program is installed.
+pub(crate) fn passed_on(arguments: &[OsString]) -> Option<Vec<OsString>> {
+    let has_docker = std::env::split_paths(&std::env::var_os("PATH")?).any(|folder| folder.join("docker").is_file());
+    if !is_for_docker(arguments) || !has_docker || cfg!(not(unix)) {
+        return None;
+    }
+    let start = ["skep", "with-token", "--announce", "docker"].map(OsString::from);
+    Some([&start, &arguments[1..]].concat())
+}
+
+/// Returns the hint for a command line whose subcommand skep does not know, if docker has it. A single word, such as
+/// `build`, could also be Compose's, so it is not passed on.
 pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
-    let word = |position: usize| arguments.get(position).and_then(|word| word.to_str());
-    let is_among = |word: &str, known: &str| known.split_whitespace().any(|known| known == word);
-    let first = word(1)?;
-    if first == "logout" {
-        return Some("`skep context rm NAME` signs out of a swarm, and `docker logout` of a registry".to_owned());
+    let first = arguments.get(1)?.to_str()?;
+    if let Some(verb) = arguments.get(2).filter(|verb| first == "stack" && (*verb == "run" || *verb == "exec")) {
+        return Some(format!("run `skep {0}` in the project's folder, or `skep {0} -p STACK`", verb.display()));
     }
-    match (first, word(2)) {
-        ("compose", _) => {
-            return Some("skep has Compose's verbs itself, such as `skep up`, `skep ps` and `skep run`".to_owned());
-        }
-        ("stack", Some(verb @ ("stop" | "start" | "restart" | "run" | "exec" | "pull" | "down"))) => {
-            return Some(format!("run `skep {verb}` in the project's folder, or `skep {verb} -p STACK`"));
-        }
-        ("scale", _) => return Some("set `deploy.replicas` and deploy, or run `docker service scale`".to_owned()),
-        ("version", _) => return Some("run `skep --version`, or for the daemon `docker version`".to_owned()),
-        ("ls" | "rollback" | "plan", _) => return Some(format!("run `skep stack {first}`")),
-        _ => {}
-    }
-    let command = match GROUPS.iter().find(|(group, _)| *group == first) {
-        Some((_, known)) => format!("{first} {}", word(2).filter(|second| is_among(second, known))?),
+    let command = match in_group(arguments) {
+        Some((group, verb)) => format!("{group} {verb}"),
         None => is_among(first, COMMANDS).then(|| first.to_owned())?,
     };
     Some(format!("`{command}` is a command of the docker CLI, which works with skep's daemon: run `docker {command}`"))

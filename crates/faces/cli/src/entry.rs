@@ -6,7 +6,10 @@ use std::panic::{self, AssertUnwindSafe};
 use std::process::ExitCode;
 
 use anyhow::Context;
+use clap::error::ErrorKind;
 use clap_complete::Shell;
+use skep_model::error::RpcCode;
+use skep_model::text::plain;
 
 use crate::docker_hint;
 use crate::lost_daemon::{ASK_THE_DOCTOR, Lost, local_crash};
@@ -14,23 +17,17 @@ use crate::lost_daemon::{ASK_THE_DOCTOR, Lost, local_crash};
 /// The completion scripts call this program with this variable, so that it can ask the daemon for names.
 const COMPLETE: &str = "SKEP_COMPLETE";
 
+/// Commands that can print a plan.
+const PLANNERS: [&str; 4] = ["deploy", "up", "rollback", "stack"];
+
 /// Parses the command line, runs it, and prints its error.
 pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow::Result<ExitCode>) -> ExitCode {
     clap_complete::CompleteEnv::with_factory(T::command).var(COMPLETE).complete();
-    put_command_first(&mut arguments);
-    let is_first_page = match &arguments[1.min(arguments.len())..] {
-        [] => true,
-        [word] => ["help", "--help", "-h"].iter().any(|help| word == help),
-        _ => false,
-    };
-    let program = if is_first_page { crate::help::grouped(T::command()) } else { T::command() };
-    let parsed = program.try_get_matches_from(&arguments).and_then(|mut matches| T::from_arg_matches_mut(&mut matches));
-    let cli = match parsed.map_err(|error| with_docker_hint(error, &arguments)) {
+    let cli = match parse(&mut arguments) {
         Ok(cli) => cli,
-        // clap exits with 2, by which `skep stack plan` reports changes.
+        // clap exits with 2, by which a plan reports changes.
         Err(error)
-            if error.use_stderr()
-                && arguments.get(1).is_some_and(|word| word == "deploy" || word == "up" || word == "stack") =>
+            if error.use_stderr() && arguments.get(1).is_some_and(|word| PLANNERS.iter().any(|it| word == it)) =>
         {
             let _ = error.print();
             return ExitCode::FAILURE;
@@ -39,13 +36,29 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
     };
     until_output_is_closed(|| {
         run(cli).unwrap_or_else(|error| {
-            format!("skep: {error:#}").lines().for_each(|line| eprintln!("{}", skep_model::text::plain(line)));
+            for line in format!("skep: {error:#}").lines() {
+                eprintln!("{}", plain(&RpcCode::removed_from(line)));
+            }
             if let Some(advice) = advice(&error) {
                 eprintln!("{advice}");
             }
             ExitCode::FAILURE
         })
     })
+}
+
+/// Reads a command line, which begins with the program's name. Aliases are replaced in it.
+pub fn parse<T: clap::Parser>(arguments: &mut Vec<OsString>) -> Result<T, clap::Error> {
+    crate::aliases::rewrite(arguments);
+    let program = crate::help::with_list(T::command(), arguments);
+    match program.try_get_matches_from(&*arguments) {
+        Ok(mut matches) => T::from_arg_matches_mut(&mut matches),
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => match docker_hint::passed_on(arguments) {
+            Some(for_docker) => T::try_parse_from(for_docker),
+            None => Err(with_docker_hint(error, arguments)),
+        },
+        Err(error) => Err(error),
+    }
 }
 
 /// `println!` panics once its reader has left, as in `skep … | head`. The program then ends silently, as by SIGPIPE.
@@ -64,40 +77,13 @@ fn until_output_is_closed(work: impl FnOnce() -> ExitCode) -> ExitCode {
     })
 }
 
-/// The flags that choose the daemon or the project may come before the command, as with `docker compose`.
-fn put_command_first(arguments: &mut [OsString]) {
-    const FLAGS: &str =
-        "-H --host -c --context -p --project-name -f --file --env-file --project-directory --profile --preview";
-    let mut position = 1;
-    while let Some(word) = arguments.get(position).and_then(|word| word.to_str()).map(str::to_owned) {
-        let flag = word.split('=').next().unwrap_or_default();
-        if !FLAGS.split(' ').any(|known| known == flag) {
-            // The flags of a project belong to the command of such a group.
-            let words = if ["stack", "env", "preview"].contains(&word.as_str())
-                && arguments.get(position + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"))
-            {
-                2
-            } else {
-                1
-            };
-            return arguments[1..position + words].rotate_right(words);
-        }
-        // After `logs` it would mean --follow.
-        if flag == "-f" {
-            arguments[position] = word.replacen("-f", "--file", 1).into();
-        }
-        position += if word.contains('=') { 1 } else { 2 };
-    }
-}
-
 /// Replaces the error about an unknown subcommand if the docker CLI has that command.
 fn with_docker_hint(error: clap::Error, arguments: &[OsString]) -> clap::Error {
-    let kind = clap::error::ErrorKind::InvalidSubcommand;
-    match docker_hint::hint(arguments).filter(|_| error.kind() == kind) {
+    match docker_hint::hint(arguments) {
         Some(hint) => {
             let swarm = crate::context::Daemon { host: None, context: None }.known().ok().flatten();
             let flag = swarm.map(|(name, _)| format!("For the swarm {name}, docker needs `--context {name}`.\n"));
-            clap::Error::raw(kind, format!("{hint}\n{}", flag.unwrap_or_default()))
+            clap::Error::raw(error.kind(), format!("{hint}\n{}", flag.unwrap_or_default()))
         }
         None => error,
     }
@@ -141,6 +127,10 @@ fn advice(error: &anyhow::Error) -> Option<String> {
             Some("`skep login` signs in again. A job needs SKEP_TOKEN.".to_owned())
         }
         skep_client::Error::NoAnswer(_) => crate::other_manager::switch(),
+        // Docker's API has only this text for a host that was demoted or has left.
+        skep_client::Error::Refused { message, .. } if message.starts_with("This node is not a swarm manager") => {
+            crate::other_manager::switch()
+        }
         _ => None,
     }
 }

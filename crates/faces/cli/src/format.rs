@@ -27,6 +27,10 @@ pub struct List {
 }
 
 impl Format {
+    pub(crate) fn new(format: String) -> Self {
+        Self { format }
+    }
+
     pub(crate) fn for_people() -> Self {
         Self { format: "table".to_owned() }
     }

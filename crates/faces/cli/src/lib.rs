@@ -5,6 +5,7 @@
 
 mod accounts;
 mod alerts;
+mod aliases;
 mod api;
 mod attach;
 mod automation;
@@ -21,6 +22,7 @@ mod disk;
 mod docker_hint;
 mod doctor;
 pub mod entry;
+mod explain;
 mod format;
 mod help;
 mod known_swarms;
@@ -59,6 +61,7 @@ mod timeline;
 mod top;
 mod tunnel;
 mod upgrade;
+mod version;
 mod volume;
 #[cfg(unix)]
 mod with_token;
@@ -73,6 +76,7 @@ use clap::{Args, Subcommand};
 use api::Api;
 pub use api::escaped;
 use context::Daemon;
+pub use docker_hint::is_for_docker;
 pub use doctor::SwarmDoctor;
 pub use format::Format;
 
@@ -85,11 +89,23 @@ pub struct Group<T: Subcommand> {
     command: T,
 }
 
+/// A command's own flags, with those that choose the daemon.
+#[derive(Args)]
+pub struct WithDaemon<T: Args> {
+    #[command(flatten)]
+    flags: T,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
 #[derive(Subcommand)]
 pub enum Command {
     Setup(Box<provision::Setup>),
     Takeover(Box<provision::Takeover>),
     Login(login::Login),
+    /// Sign out of the current swarm, as `skep context rm` does
+    #[command(hide = true)]
+    Logout,
     /// List, choose and forget the swarms of `skep setup` and `skep login`
     #[command(subcommand)]
     Context(login::ContextCommand),
@@ -97,12 +113,31 @@ pub enum Command {
     #[command(long_about = stack::DEPLOY_ABOUT, after_help = stack::DEPLOY_EXAMPLES)]
     #[command(alias = "up")]
     Deploy(Box<stack::Deploy>),
+    /// Deploy an earlier revision again, with its images, secrets and files
+    ///
+    /// It makes a new revision, and needs no Compose file. No migration runs, and the data in volumes stays as it is,
+    /// unless you add --with-data. The exit codes are those of `skep deploy`.
+    #[command(after_help = "Examples:
+  skep rollback                 to the last good revision before the current one
+  skep rollback 4               to a revision from `skep stack history`
+  skep rollback --with-data     the databases go back, too
+  skep rollback -p shop         outside the project's folder")]
+    Rollback(Box<WithDaemon<stack::RollbackFlags>>),
+    /// Set the number of a service's replicas, as `docker service scale` does
+    #[command(hide = true)]
+    Scale(service::Scale),
     #[command(flatten)]
     Verb(Box<stack::Verb>),
     /// List and change the stack's variables
     ///
     /// They are kept in the swarm, count as lines of .env, and win over the files and the shell of every later deploy.
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  skep env ls
+  skep env set LOG_LEVEL=debug
+  skep env set --secret API_KEY"
+    )]
     Env(Box<stack::EnvCommand>),
     /// Run disposable copies of the project's stack, one for each branch
     ///
@@ -113,38 +148,63 @@ pub enum Command {
     New(starter::New),
     /// Store the logins of private registries in the swarm
     Registry(Group<registry::RegistryCommand>),
-    /// Plan, list, inspect, roll back and remove stacks
+    /// List and inspect stacks, and compare their revisions
     ///
     /// A stack is a deployed Compose project. Each deploy that changes it makes a revision.
     Stack(Box<Group<stack::StackCommand>>),
-    /// List secrets, and set their values
+    /// List, set and remove secrets
     Secret(Group<blob::BlobCommand>),
-    /// List configs, and set their values
+    /// List, set and remove configs
     Config(Group<blob::BlobCommand>),
     /// Show alerts, sites, hosts and backups on one screen
-    #[command(after_help = status::EXIT_CODES)]
+    #[command(after_help = status::EXAMPLES)]
     Status(status::Status),
+    /// Say why a service is not working, and what to do
+    ///
+    /// The first line names the cause. For a single service, the last lines list what was checked, and what was not.
+    #[command(after_help = "Examples:
+  skep explain             all services of the project in this folder
+  skep explain web         one of them
+  skep explain shop_web    outside the project's folder")]
+    Explain(WithDaemon<explain::Explain>),
     /// Watch and steer the swarm in the terminal; press ? for the keys
     Top(Daemon),
     /// Print the dashboard's URL, or why it is off
     Dashboard(Daemon),
-    /// Manage the accounts of the dashboard; the first one switches it on
+    /// Let people sign in to the dashboard and to skep, each in a role
+    ///
+    /// The first account switches the dashboard on. A CI job gets a token instead: see `skep token`.
+    #[command(after_help = "Examples:
+  skep account create ada --role admin
+  skep account create ben --role operator:shop    may deploy only the stack shop
+  skep account rm ben")]
     Account(Group<accounts::AccountCommand>),
-    /// Manage tokens, with which programs use the API in a role
+    /// Create and remove tokens for CI jobs and other programs
+    #[command(after_help = "Examples:
+  skep token create ci --role operator:shop    the job needs it as SKEP_TOKEN, and the dashboard's URL as SKEP_URL
+  skep token rm ci")]
     Token(Group<accounts::TokenCommand>),
-    /// Manage the swarm's settings for the dashboard, single sign-on and alerts
+    /// Manage the swarm's settings: where alerts go, the dashboard, single sign-on and the proxy
     Settings(Group<settings::SettingsCommand>),
     /// Print a configuration for kubectl, Helm and k9s, with a new token
     #[command(after_help = kubeconfig::EXAMPLES)]
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// Show what has happened in the last 30 days: deploys, crashes with their last lines, alerts and changes
+    /// Show the deploys, crashes, alerts and changes of the last 30 days
     #[command(after_help = timeline::EXAMPLES)]
     Timeline(timeline::Timeline),
     /// List and silence alerts, and test their channels
+    #[command(after_help = "Examples:
+  skep settings set alerts.ntfy=https://ntfy.example.com/swarm    `skep settings ls` has mail and chats, too
+  skep alert test
+  skep alert silence node2 --for 2h")]
     Alert(Group<alerts::AlertCommand>),
-    /// Open a shell in a task on any node
+    /// Open a shell in a task on any node, as `skep exec SERVICE sh` does
+    #[command(hide = true)]
     Shell(tunnel::Shell),
-    /// Forward local ports to a task on any node
+    /// Reach a service's port from this machine, without publishing it
+    #[command(after_help = "Examples:
+  skep port-forward db 5432          then connect to localhost:5432
+  skep port-forward db 15432:5432    with another local port")]
     PortForward(tunnel::PortForward),
     /// Run a program that cannot send a token, such as `docker buildx`, with your token
     ///
@@ -152,11 +212,33 @@ pub enum Command {
     /// config.json.
     #[cfg(unix)]
     WithToken(with_token::WithToken),
-    /// Upgrade, back up and restore the swarm itself
+    /// Upgrade skep on all servers, one after the other; containers keep running
+    ///
+    /// Every host checks the file first. Workers are upgraded before managers, and the leader last. The upgrade stops
+    /// at the first host after which the swarm is unwell. A host whose new daemon does not come up gets its old program
+    /// back. Hosts that run the build already are skipped, so the command can be run again.
+    #[command(after_help = "Examples:
+  skep upgrade                 to the release at the address from which this client came
+  skep upgrade --dry-run       every host only checks the release
+  skep upgrade ./skep.deb      to a file")]
+    Upgrade(Box<WithDaemon<upgrade::Upgrade>>),
+    /// Print the versions of this client and of the servers
+    #[command(after_help = "Examples:
+  skep version
+  skep version --format '{{.Client}}'")]
+    Version(version::Version),
+    /// Manage the tokens with which hosts join the swarm by hand
     Swarm(Group<swarm::SwarmCommand>),
-    /// List nodes, reboot them one by one, drain one for maintenance, and bring it back
+    /// List, reboot, drain and remove servers, and see what fills their disks
+    #[command(after_help = "Examples:
+  skep node ls
+  skep node df node2       what fills its disk
+  skep node reboot         all servers, one by one
+  skep node drain node2    moves its tasks and data away, before `skep node rm node2`
+
+`skep setup` adds a server.")]
     Node(Group<node::NodeCommand>),
-    /// List services, and explain what is wrong with one
+    /// List the services of all stacks
     Service(Group<service::ServiceCommand>),
     /// See the containers of tasks that have sidecars, init containers, probes or hooks
     ///
@@ -170,13 +252,14 @@ pub enum Command {
     Automation(Group<automation::AutomationCommand>),
     /// Limit the CPU, memory and replicas that the operators of a stack may deploy
     Quota(Group<quota::QuotaCommand>),
-    /// Test the network between the nodes
+    /// Test the network between the nodes, which `skep doctor` does, too
+    #[command(hide = true)]
     Network(Group<network::NetworkCommand>),
-    /// See, move, back up and restore the volumes of services, on all nodes
+    /// List, move, copy, import and export the volumes of services, and undo mistakes
     ///
     /// A named local volume has a home: the node that has its data. Its tasks run there, or wait.
     Volume(Group<volume::VolumeCommand>),
-    /// Back up and restore volumes, files and the whole swarm, and see what is protected
+    /// Back up and restore volumes, single files or the whole swarm
     #[command(after_help = backup::EXAMPLES)]
     Backup(Box<Group<backup::BackupCommand>>),
     /// Manage the place to which volumes and the swarm's state are backed up
@@ -184,7 +267,7 @@ pub enum Command {
     /// A target is a folder, an S3 bucket or an SFTP server. Each volume has a restic repository in it.
     #[command(hide = true)]
     BackupTarget(Group<backup_target::TargetCommand>),
-    /// Manage the built-in proxy for HTTP and HTTPS
+    /// List the routes and certificates of the built-in proxy
     ///
     /// Routes are labels of services: `skep.http=https://app.example.com`, or those of Traefik.
     Proxy(Group<proxy::ProxyCommand>),
@@ -204,8 +287,11 @@ impl Command {
             Self::Setup(command) => Box::pin(command.run()).await?,
             Self::Takeover(command) => Box::pin(command.run()).await?,
             Self::Login(command) => command.run().await?,
+            Self::Logout => login::sign_out().await?,
             Self::Context(command) => command.run().await?,
             Self::Deploy(command) => return command.run().await,
+            Self::Rollback(it) => return stack::run(&it.daemon, stack::StackCommand::Rollback(it.flags)).await,
+            Self::Scale(command) => command.run().await?,
             Self::Verb(verb) => return Box::pin(verb.run()).await,
             Self::Env(command) => return Box::pin(command.run()).await,
             Self::Preview(command) => Box::pin(command.run()).await?,
@@ -215,6 +301,10 @@ impl Command {
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
             Self::Config(group) => return blob::run(&group.daemon, "config", group.command).await,
             Self::Status(command) => return Box::pin(command.run()).await,
+            Self::Explain(it) => {
+                let api = Api::of(&it.daemon)?;
+                return suggest::near_names(&api, "/services", it.flags.run(&api).await).await;
+            }
             Self::Top(daemon) => top::run(&daemon).await?,
             Self::Dashboard(daemon) => println!("{}", settings::dashboard_url(&Api::of(&daemon)?).await?),
             Self::Account(it) => accounts::account(&Api::of(&it.daemon)?, it.command).await?,
@@ -227,6 +317,8 @@ impl Command {
             Self::PortForward(it) => it.run().await?,
             #[cfg(unix)]
             Self::WithToken(command) => return command.run().await,
+            Self::Upgrade(it) => Box::pin(it.flags.run(Api::of(&it.daemon)?)).await?,
+            Self::Version(command) => command.run().await?,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Node(group) => {
                 let api = Api::of(&group.daemon)?;

@@ -1,6 +1,7 @@
 //! `skep node ls`, `service ls`, `secret ls` and `config ls`, for a laptop without the docker CLI.
 
 use serde_json::json;
+use skep_api::node::Node;
 use skep_model::overview::{BlobRow, NodeRow, Overview, ServiceRow, each};
 
 use crate::api::Api;
@@ -16,7 +17,9 @@ pub(crate) async fn nodes(api: &Api, list: &List) -> anyhow::Result<()> {
     let overview = overview(api).await?;
     let mut nodes = Vec::from_iter(each(&overview.nodes));
     nodes.sort_by_key(|(_, node)| &node.name);
-    let row = |(id, node): (_, &NodeRow)| {
+    let described: Vec<Node> = api.get("/nodes").await?;
+    let row = |(id, node): (&String, &NodeRow)| {
+        let description = described.iter().find(|other| other.id == *id).map(|node| &node.description);
         json!({
             "ID": id,
             "Name": node.name,
@@ -24,9 +27,10 @@ pub(crate) async fn nodes(api: &Api, list: &List) -> anyhow::Result<()> {
             "Availability": node.availability,
             "Role": if node.leader { "leader" } else { &node.role },
             "Address": node.address,
+            "Version": description.map_or("", |description| &description.engine.engine_version),
         })
     };
-    list.print(&["Name", "State", "Availability", "Role", "Address"], nodes.into_iter().map(row))
+    list.print(&["Name", "State", "Availability", "Role", "Address", "Version"], nodes.into_iter().map(row))
 }
 
 pub(crate) async fn services(api: &Api, list: &List) -> anyhow::Result<()> {

@@ -32,7 +32,7 @@ pub struct Login {
     /// The dashboard's URL, or ssh://USER@MANAGER [default: the current swarm's]
     url: Option<String>,
     /// Account to sign in with
-    #[arg(short, long, visible_alias = "account")]
+    #[arg(short, long, alias = "account")]
     username: Option<String>,
     /// Take the password from standard input
     #[arg(long, requires = "username")]
@@ -53,6 +53,11 @@ pub struct Login {
 
 fn current() -> anyhow::Result<Option<(String, KnownSwarm)>> {
     Daemon { host: None, context: None }.known()
+}
+
+pub(crate) async fn sign_out() -> anyhow::Result<()> {
+    let (name, _) = current()?.context("skep is signed in to no swarm; `docker logout` signs out of a registry")?;
+    ContextCommand::Rm { name }.run().await
 }
 
 impl Login {

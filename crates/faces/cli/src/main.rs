@@ -7,7 +7,6 @@ use skep_cli::{Format, SwarmDoctor, entry};
 /// Set up a swarm, and deploy Compose projects on it
 #[derive(clap::Parser)]
 #[command(name = "skep", bin_name = "skep", version, arg_required_else_help = true)]
-#[command(after_help = "Start with `skep setup USER@HOST…`, then run `skep deploy` in a folder with a Compose file.")]
 enum Cli {
     #[command(flatten)]
     Client(Box<skep_cli::Command>),

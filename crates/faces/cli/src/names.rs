@@ -58,6 +58,11 @@ impl Folder {
     }
 }
 
+/// Returns the name of the project in the working directory, if there is one.
+pub(crate) fn stack_of_folder() -> Option<String> {
+    Some(Folder::read(Kind::Service).stack).filter(|stack| !stack.is_empty())
+}
+
 /// Reads the project's files only if no flag or variable names its stack.
 pub(crate) fn name_of_project(options: &Options) -> anyhow::Result<String> {
     let given = options.name.clone().or_else(|| crate::known_swarms::variable("COMPOSE_PROJECT_NAME"));
@@ -166,7 +171,7 @@ pub(crate) async fn container(api: &Api, typed: &str) -> anyhow::Result<String> 
         Some((task, container)) if task.slot == 0 => Ok(container.to_owned()),
         // This name also means the slot's next task.
         Some((task, _)) => Ok(format!("{service}.{}", task.slot)),
-        None => anyhow::bail!("{service} is not running: see `skep service explain {typed}`"),
+        None => anyhow::bail!("{service} is not running: see `skep explain {typed}`"),
     }
 }
 

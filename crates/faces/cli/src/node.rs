@@ -1,5 +1,7 @@
 //! `skep node …`: takes a node out of service and brings it back, and waits for the result.
 
+mod removal;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -45,6 +47,11 @@ pub enum NodeCommand {
         #[arg(long, value_parser = seconds, default_value = "5m")]
         timeout: u64,
     },
+    /// Remove a dead or drained server from the swarm
+    ///
+    /// It says what must be done about the server's volumes, and asks. The data stays on the server's disk.
+    #[command(visible_alias = "remove")]
+    Rm(removal::Removal),
 }
 
 #[derive(Args)]
@@ -70,6 +77,10 @@ pub(crate) async fn run(api: Api, daemon: &crate::context::Daemon, command: Node
         NodeCommand::Df(df) => df.run(&api).await,
         NodeCommand::Drain(drain) => drain.run(&api).await,
         NodeCommand::Reboot(reboot) => Box::pin(reboot.run(daemon)).await,
+        NodeCommand::Rm(removal) => {
+            daemon.announce()?;
+            removal.run(&api).await
+        }
         NodeCommand::Activate { node, timeout } => activate(&api, &inspect(&api, &node).await?, timeout).await,
     }
 }
@@ -79,13 +90,18 @@ pub(crate) async fn inspect(api: &Api, reference: &str) -> anyhow::Result<Node> 
 }
 
 async fn set_availability(api: &Api, id: &str, availability: &str) -> anyhow::Result<()> {
+    update(api, id, |spec| availability.clone_into(&mut spec.availability)).await
+}
+
+async fn update(api: &Api, id: &str, change: impl Fn(&mut NodeSpec)) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
         let node = inspect(api, id).await?;
-        if node.spec.availability == availability {
+        let mut spec = node.spec.clone();
+        change(&mut spec);
+        if spec == node.spec {
             return Ok(());
         }
-        let spec = NodeSpec { availability: availability.to_owned(), ..node.spec };
         let path = format!("/nodes/{id}/update?version={}", node.version.index);
         let Err(error) = api.post(&path, &spec).await else { return Ok(()) };
         // The node's own reports change its version too.
@@ -182,7 +198,7 @@ fn is_stuck(progress: &DrainProgress) -> bool {
 
 fn step(item: &Remainder) -> Step {
     let text = format!("{} {}", item.name, item.state);
-    // The text of a copy changes with every byte.
-    let phase = if item.total_bytes > 0 { item.name.clone() } else { text.clone() };
+    // A log gets a line for each task and volume, and a further one if it gets stuck.
+    let phase = if item.stuck { text.clone() } else { item.name.clone() };
     Step { phase, text, done_bytes: item.done_bytes, total_bytes: item.total_bytes }
 }

@@ -29,8 +29,10 @@ pub(crate) fn switch() -> Option<String> {
         return Some(format!("If that manager is down, name another: `skep login ssh://USER@MANAGER --name {name}`."));
     };
 
-    let advice =
-        format!("{} does not answer, so {name} is now reached at {}. Run the command again.", swarm.url, found.url);
+    let advice = format!(
+        "{} is down or no manager, so {name} is now reached at {}. Run the command again.",
+        swarm.url, found.url
+    );
     let mut known = KnownSwarms::read().ok()?;
     crate::context::insert(&mut known, name, found).and_then(|()| known.write()).ok()?;
     Some(advice)

@@ -39,7 +39,7 @@ pub struct Logs {
     #[arg(add = complete::names(PODS, |row: PodContainerRow| row.name))]
     container: String,
     /// Only its last run that has ended, such as the one that crashed
-    #[arg(short, long, conflicts_with_all = ["follow", "tail"])]
+    #[arg(long, short_alias = 'p', conflicts_with_all = ["follow", "tail"])]
     previous: bool,
     /// Go on printing, also across restarts
     #[arg(short, long)]

@@ -15,6 +15,8 @@ use skep_model::text::plain;
 use crate::api::{Api, decode};
 use crate::format::List;
 
+pub(crate) const PROXY: &str = "/skep/proxy";
+
 #[derive(Subcommand)]
 pub enum ProxyCommand {
     /// List the routers, highest priority first, and what is wrong with them
@@ -22,19 +24,18 @@ pub enum ProxyCommand {
     Ls(List),
     /// List the certificates, and why an order failed
     Certificates(List),
-    /// List the settings
+    /// List the settings, which `skep settings ls` has, too
+    #[command(hide = true)]
     Settings(List),
-    /// Change settings; they have the names of Traefik's flags
-    #[command(after_help = "Examples:
-  skep proxy set certificatesresolvers.default.acme.email=ops@example.com
-  skep proxy set --entrypoints.web.http.redirections.entrypoint.to=websecure --accesslog
-  skep proxy set enabled=false")]
+    /// The same as `skep settings set proxy.KEY=VALUE`; it also takes Traefik's flags as they are
+    #[command(hide = true)]
     Set {
         /// A key alone means KEY=true; --host must come before the settings
         #[arg(required = true, allow_hyphen_values = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// Remove settings, with all that are below them
+    /// The same as `skep settings unset proxy.KEY`
+    #[command(hide = true)]
     Unset {
         #[arg(required = true, allow_hyphen_values = true, value_name = "KEY")]
         keys: Vec<String>,
@@ -68,8 +69,8 @@ pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> 
         return Box::pin(command.run(api)).await;
     }
     let status: ProxyStatus = match changes(&command) {
-        Some(changes) => decode(&api.post("/skep/proxy/update", &changes).await?)?,
-        None => api.get("/skep/proxy").await?,
+        Some(changes) => update(api, &changes).await?,
+        None => api.get(PROXY).await?,
     };
     match command {
         ProxyCommand::Ls(list) => {
@@ -98,8 +99,16 @@ pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> 
         }
         ProxyCommand::Set { .. } | ProxyCommand::Unset { .. } | ProxyCommand::Retry | ProxyCommand::TakeOver(_) => {}
     }
-    status.warnings.iter().for_each(|warning| eprintln!("WARNING: {}", plain(warning)));
+    warn(&status.warnings);
     Ok(())
+}
+
+pub(crate) async fn update(api: &Api, changes: &Changes) -> anyhow::Result<ProxyStatus> {
+    decode(&api.post(&format!("{PROXY}/update"), changes).await?)
+}
+
+pub(crate) fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("WARNING: {}", plain(warning)));
 }
 
 fn changes(command: &ProxyCommand) -> Option<Changes> {

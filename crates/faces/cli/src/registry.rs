@@ -40,7 +40,8 @@ pub struct Choice {
     #[arg(default_value = "docker.io", add = complete::names(REGISTRIES, |login: LoginRow| login.registry))]
     registry: String,
     /// The only stack that has the login [default: all]
-    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME")]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
     stack: Option<String>,
 }
 

@@ -156,7 +156,7 @@ async fn await_end(api: &Api, service: &str, lowest: u64) -> anyhow::Result<Sche
                 let own = runs.into_iter().rfind(|run| run.run >= lowest && !run.started.is_empty());
                 let awaited = match own {
                     Some(run) if !run.ended.is_empty() => return Ok(run),
-                    Some(run) if run.task.is_empty() => format!("a node; see `skep service explain {service}`"),
+                    Some(run) if run.task.is_empty() => format!("a node; see `skep explain {service}`"),
                     Some(run) => format!("the end of run {} on {}", run.run, run.node),
                     None => "the end of an earlier run".to_owned(),
                 };

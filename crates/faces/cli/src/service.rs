@@ -1,37 +1,27 @@
-//! `skep service …`: lists and explains services.
+//! `skep service …` and `skep scale`.
 
-use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Subcommand;
-use skep_api::service::Service;
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde_json::Value;
 use skep_model::automation::Feature;
-use skep_model::explain::{Explanation, Finding};
-use skep_model::text::plain;
 
-use crate::api::{Api, escaped};
-use crate::format::{Format, List};
+use crate::api::{Api, decode, escaped};
+use crate::context::Daemon;
+use crate::explain::Explain;
+use crate::format::List;
 use crate::names::{self, Kind};
-use crate::{automation, complete};
+use crate::{automation, comeback};
 
 #[derive(Subcommand)]
 pub enum ServiceCommand {
     /// List the services, with their state as visitors find it
     #[command(visible_alias = "list")]
     Ls(List),
-    /// Explain why a service is not in the state that its spec asks for, and what to do
-    ///
-    /// The first line names the cause. The last lines list what was checked, and what was not.
-    Explain {
-        /// Name or id
-        #[arg(add = complete::names("/services", |service: Service| service.spec.name))]
-        service: String,
-        /// Exit with 1 if something is wrong with the service
-        #[arg(long)]
-        exit_code: bool,
-        #[command(flatten)]
-        format: Format,
-    },
+    /// The same as `skep explain`
+    #[command(hide = true)]
+    Explain(Explain),
     /// Let a service's canary pass at once, so that its update goes on
     Promote {
         /// Name or id
@@ -40,67 +30,63 @@ pub enum ServiceCommand {
     },
 }
 
-pub(crate) async fn run(api: &Api, mut command: ServiceCommand) -> anyhow::Result<ExitCode> {
-    if let ServiceCommand::Explain { service, .. } | ServiceCommand::Promote { service } = &mut command {
-        names::read(api, Kind::Service, [service]).await?;
-    }
+pub(crate) async fn run(api: &Api, command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ServiceCommand::Ls(list) => crate::listing::services(api, &list).await.and(Ok(ExitCode::SUCCESS)),
-        ServiceCommand::Explain { service, exit_code, format } => {
-            let explanation = explain(api, &service).await?;
-            format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))?;
-            Ok(if exit_code && !explanation.as_asked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-        }
-        ServiceCommand::Promote { service } => {
+        ServiceCommand::Ls(list) => crate::listing::services(api, &list).await?,
+        ServiceCommand::Explain(explain) => return explain.run(api).await,
+        ServiceCommand::Promote { mut service } => {
+            names::read(api, Kind::Service, [&mut service]).await?;
             promote(api, &service).await?;
             println!("{service}");
-            Ok(ExitCode::SUCCESS)
         }
     }
-}
-
-pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanation> {
-    api.get(&format!("/skep/services/{}/explain", escaped(service))).await
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) async fn promote(api: &Api, service: &str) -> anyhow::Result<()> {
     api.post(&format!("/skep/services/{}/promote", escaped(service)), &()).await.map(drop)
 }
 
-pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
-    let mut findings = Vec::from_iter(&explanation.findings);
-    let cause = explanation.cause().map(|position| findings.remove(position));
-    let mut state = vec![plain(&explanation.summary)];
-    let sentences = explanation.volumes.iter().chain(&explanation.automation).chain(&explanation.past);
-    state.extend(sentences.map(|sentence| plain(sentence)));
-    let verdict = match explanation.logged.is_empty() {
-        true => "Nothing is wrong in what was checked.",
-        false => "No measurement is unusual, but the logs have errors.",
-    };
-    state.extend(explanation.as_asked.then(|| verdict.to_owned()));
-
-    let mut paragraphs = Vec::from_iter(cause.map(|cause| paragraph("", cause)));
-    paragraphs.push(state);
-    paragraphs.extend(findings.into_iter().map(|finding| paragraph("", finding)));
-    paragraphs.extend(explanation.risks.iter().map(|risk| paragraph("Risk to its data: ", risk)));
-    paragraphs.extend(explanation.warnings.iter().map(|warning| vec![plain(&format!("Warning: {warning}."))]));
-    let lists = [
-        ("Last errors in the logs:", &explanation.logged),
-        ("Checked:", &explanation.checked),
-        ("Not checked:", &explanation.not_checked),
-    ];
-    for (title, items) in lists {
-        if !items.is_empty() {
-            let items = items.iter().map(|item| format!("  {}", plain(item)));
-            paragraphs.push(std::iter::once(title.to_owned()).chain(items).collect());
-        }
-    }
-    paragraphs.join(&String::new())
+pub(crate) fn set_replicas(spec: &mut Value, number: u32) -> anyhow::Result<()> {
+    let replicas = spec.pointer_mut("/Mode/Replicated/Replicas").context("only a replicated service can be scaled")?;
+    *replicas = number.into();
+    Ok(())
 }
 
-fn paragraph(title: &str, finding: &Finding) -> Vec<String> {
-    let says = format!("{title}{}", finding.says);
-    let advice = crate::docker_hint::for_swarm(&finding.advice);
-    let advice = advice.lines().map(|line| format!("  {}", plain(line)));
-    says.lines().map(plain).chain(advice).collect()
+#[derive(Args)]
+pub struct Scale {
+    #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = replicas)]
+    services: Vec<(String, u32)>,
+    /// Do not wait for the result
+    #[arg(short, long)]
+    detach: bool,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+fn replicas(text: &str) -> anyhow::Result<(String, u32)> {
+    let (service, number) = text.split_once('=').context("write SERVICE=NUMBER, such as web=3")?;
+    Ok((service.to_owned(), number.parse()?))
+}
+
+impl Scale {
+    pub(crate) async fn run(mut self) -> anyhow::Result<()> {
+        self.daemon.announce()?;
+        let api = Api::signed_in(&self.daemon).await?;
+        names::read(&api, Kind::Service, self.services.iter_mut().map(|(name, _)| name)).await?;
+        for (name, number) in &self.services {
+            // The spec stays JSON, so that the fields of a newer daemon are sent back.
+            let path = format!("/services/{}", escaped(name));
+            let mut service: Value = api.get(&path).await?;
+            set_replicas(&mut service["Spec"], *number).with_context(|| format!("{name} is unchanged"))?;
+            let update = format!("{path}/update?version={}", service["Version"]["Index"]);
+            let answer: Value = decode(&api.post(&update, &service["Spec"]).await?)?;
+            crate::stack::warn(&serde_json::from_value::<Vec<String>>(answer["Warnings"].clone()).unwrap_or_default());
+            println!("{name} scaled to {number}");
+        }
+        if !self.detach {
+            comeback::await_services(&api, self.services.into_iter().map(|(name, _)| name).collect(), false).await?;
+        }
+        Ok(())
+    }
 }

@@ -1,16 +1,20 @@
 //! `skep settings …` and `skep dashboard`.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
 use skep_api::settings::{Changes, Dashboard, Setting};
+use skep_model::proxy::ProxyStatus;
 use skep_model::text::plain;
 
 use crate::api::Api;
 use crate::credentials::{BYTE_ORDER_MARK, MAX_VALUE_KIB, read_text};
 use crate::format::List;
+use crate::proxy;
 
 pub(crate) const SETTINGS: &str = "/skep/settings";
+/// The proxy's settings have a route of their own in the API, where their keys lack this prefix.
+const OF_PROXY: &str = "proxy.";
 
 #[derive(Subcommand)]
 pub enum SettingsCommand {
@@ -21,7 +25,8 @@ pub enum SettingsCommand {
     #[command(after_help = "Examples:
   skep settings set dashboard.port=8443
   skep settings set alerts.ntfy=https://ntfy.example.com/swarm
-  skep settings set oidc.client-secret=@secret.txt")]
+  skep settings set oidc.client-secret=@secret.txt
+  skep settings set proxy.accesslog=true    after `proxy.` comes the name of one of Traefik's flags")]
     Set {
         /// KEY=@FILE takes the value from a file
         #[arg(required = true, value_name = "KEY=VALUE", add = keys("="))]
@@ -42,17 +47,40 @@ fn keys(suffix: &'static str) -> ArgValueCandidates {
 
 pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<()> {
     let changes: Changes = match command {
-        SettingsCommand::Ls(list) => {
-            return list.print(&["Key", "Value", "Description"], api.get::<Vec<Setting>>(SETTINGS).await?);
-        }
+        SettingsCommand::Ls(list) => return list.print(&["Key", "Value", "Description"], all(api).await?),
         SettingsCommand::Set { settings } => settings.iter().map(|it| change(it)).collect::<Result<_, _>>()?,
         SettingsCommand::Unset { keys } => keys.into_iter().map(|key| (key, None)).collect(),
     };
-    api.post(SETTINGS, &changes).await?;
-    if changes.keys().any(|key| key.starts_with("dashboard.")) {
+    let (mut of_swarm, mut of_proxy) = (Changes::new(), Changes::new());
+    for (key, value) in changes {
+        match key.strip_prefix(OF_PROXY) {
+            Some(key) => of_proxy.insert(key.to_owned(), value),
+            None => of_swarm.insert(key, value),
+        };
+    }
+    if !of_proxy.is_empty() {
+        // Two requests could end with half of the change.
+        ensure!(of_swarm.is_empty(), "nothing was changed: give the settings of the proxy a command of their own");
+        proxy::warn(&proxy::update(api, &of_proxy).await?.warnings);
+        return Ok(());
+    }
+    api.post(SETTINGS, &of_swarm).await?;
+    if of_swarm.keys().any(|key| key.starts_with("dashboard.")) {
         announce_dashboard(api).await;
     }
     Ok(())
+}
+
+/// Returns the swarm's settings, and then those of the proxy that are set.
+async fn all(api: &Api) -> anyhow::Result<Vec<Setting>> {
+    let mut settings: Vec<Setting> = api.get(SETTINGS).await?;
+    let of_proxy = api.get::<ProxyStatus>(proxy::PROXY).await?.settings.into_iter();
+    settings.extend(of_proxy.map(|(key, value)| Setting {
+        key: format!("{OF_PROXY}{key}"),
+        value,
+        ..Setting::default()
+    }));
+    Ok(settings)
 }
 
 pub(crate) fn change(argument: &str) -> anyhow::Result<(String, Option<String>)> {

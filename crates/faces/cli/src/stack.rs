@@ -18,6 +18,7 @@ mod members;
 mod previews;
 mod project;
 mod removal;
+mod rollback;
 mod seen;
 mod variables;
 mod verbs;
@@ -32,13 +33,14 @@ use skep_api::stack::StackDiff;
 use skep_model::overview::{StackDetail, Tone};
 use skep_model::stack::plan::PlannedAction;
 
+use self::change::explain_old_daemon;
 pub(crate) use self::change::warn;
-use self::change::{Change, explain_old_daemon};
 use self::choice::{StackChoice, StackName};
 use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
 pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
 pub(crate) use self::flags::WaitFlags;
 pub(crate) use self::previews::PreviewCommand;
+pub(crate) use self::rollback::RollbackFlags;
 pub(crate) use self::seen::progress_lines;
 pub(crate) use self::variables::EnvCommand;
 pub(crate) use self::verbs::Verb;
@@ -48,43 +50,34 @@ use crate::complete;
 use crate::consent::{self, Consent};
 use crate::context::Daemon;
 use crate::format::{Format, List};
-use crate::output::{Line, to_stdout};
+use crate::output::Line;
 
 #[derive(Subcommand)]
 pub enum StackCommand {
-    /// Deploy a Compose project on the swarm, whole or not at all; the same as `skep deploy`
-    #[command(long_about = DEPLOY_ABOUT, after_help = DEPLOY_EXAMPLES)]
+    /// The same as `skep deploy`
+    #[command(hide = true, long_about = DEPLOY_ABOUT, after_help = DEPLOY_EXAMPLES)]
     Deploy(Box<DeployFlags>),
     /// Print the project with its files merged and its variables put in, as `docker compose config` does
     ///
     /// It needs no daemon, so it lacks the variables of `skep env`.
     /// The output has the values of variables, passwords included.
     Config(ConfigFlags),
-    /// Show what a deploy would do, and change nothing
-    ///
-    /// The plan names the fields that change, the tasks that start and stop, downtime, and tasks that would find no
-    /// node. It shows no value of a variable or secret. The exit code is 0 if nothing would change, 2 if something
-    /// would, and 1 if the deploy would be refused.
-    #[command(after_help = "Examples:
-  skep stack plan
-  skep deploy --basis \"$(skep stack plan --format '{{.Basis}}')\"")]
+    /// The same as `skep deploy --dry-run`
+    #[command(hide = true)]
     Plan(Box<PlanFlags>),
     /// List the stacks, also those of `docker stack deploy`
     #[command(visible_alias = "list")]
     Ls(List),
-    /// List a stack's tasks
+    /// The same as `skep ps`
+    #[command(hide = true)]
     Ps {
         #[command(flatten)]
         stack: StackName,
         #[command(flatten)]
         flags: lists::TaskFlags,
     },
-    /// Print the output of a stack's tasks, from all nodes
-    ///
-    /// Without --follow, it prints at most the newest 1,000 lines of the stack, or of each service that is named.
-    #[command(after_help = "Examples:
-  skep stack logs shop migrate
-  skep stack logs shop --follow --tail 10")]
+    /// The same as `skep logs`
+    #[command(hide = true)]
     Logs {
         #[command(flatten)]
         stack: StackName,
@@ -120,41 +113,11 @@ pub enum StackCommand {
         #[command(flatten)]
         format: Format,
     },
-    /// Deploy an earlier revision again, with its images, secrets and files
-    ///
-    /// It makes a new revision, and needs no Compose file. No migration runs, and the data in volumes stays as it is.
-    /// The exit codes are those of `skep deploy`, or with --dry-run those of `skep stack plan`.
-    #[command(after_help = "Examples:
-  skep stack rollback shop      to the good revision before the current one
-  skep stack rollback shop 4    to a revision from `skep stack history shop`")]
-    Rollback {
-        #[command(flatten)]
-        stack: StackName,
-        /// Number of the revision
-        #[arg(value_parser = value_parser!(u64).range(1..), add = complete::revisions())]
-        revision: Option<u64>,
-        /// Print the plan, and change nothing
-        #[arg(long, conflicts_with_all = ["detach", "quiet", "progress", "basis"])]
-        dry_run: bool,
-        /// After a failure, also roll back services whose other version has run on a volume
-        #[arg(long, hide = true, conflicts_with = "dry_run")]
-        rollback_writers: bool,
-        /// Also return the protected volumes to the backup that the next deploy took; later writes are set aside
-        #[arg(long)]
-        with_data: bool,
-        /// Do not ask before the data is replaced
-        #[arg(short = 'y', long = "yes", alias = "force", short_alias = 'f', requires = "with_data")]
-        force: bool,
-        /// Refuse the rollback if the stack has changed since the plan that printed this basis
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-        basis: Option<String>,
-        #[command(flatten)]
-        leave: flags::LeaveFlag,
-        #[command(flatten)]
-        wait: WaitFlags,
-    },
-    /// Remove stacks with their services, networks, secrets, configs and history; volumes stay
-    #[command(visible_alias = "remove")]
+    /// The same as `skep rollback`
+    #[command(hide = true)]
+    Rollback(RollbackFlags),
+    /// Remove stacks, as `skep down` does
+    #[command(hide = true, alias = "remove")]
     Rm {
         /// [default: that of the project in this folder]
         #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
@@ -179,7 +142,7 @@ pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Resul
     let api = Api::signed_in(daemon).await?;
     let may_change = match &command {
         StackCommand::Deploy(flags) => !flags.wait.quiet,
-        StackCommand::Rollback { wait, .. } => !wait.quiet,
+        StackCommand::Rollback(flags) => !flags.wait.quiet,
         other => matches!(other, StackCommand::Plan(_) | StackCommand::Rm { .. }),
     };
     if may_change {
@@ -220,44 +183,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
             let diff: StackDiff = api.get(&format!("{}/diff{range}", path(&stack))).await?;
             format.report_lines(&diff, &diff_lines(&stack, &diff))?;
         }
-        StackCommand::Rollback {
-            mut stack,
-            revision,
-            dry_run,
-            rollback_writers,
-            with_data,
-            force,
-            basis,
-            leave,
-            wait,
-        } => {
-            let revision = if revision.is_none() { stack.take_revision(api).await? } else { revision };
-            let stack = stack.name()?;
-            // The default is fixed first, so that a repeated request cannot mean another revision.
-            let revision = match revision {
-                None => Some(api.get::<StackDetail>(&path(&stack)).await?.rollback_to).filter(|number| *number > 0),
-                given => given,
-            };
-            if let Some(revision) = revision.filter(|_| !wait.quiet) {
-                to_stdout(&[Line::text(&format!("A rollback returns {stack} to revision {revision}."))]);
-            }
-            let mut parameters = vec![("to", number(revision))];
-            parameters.extend(leave.parameters());
-            parameters.extend(with_data.then(|| ("with-data", "1".to_owned())));
-            parameters.extend(rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
-            let change = Change {
-                stack,
-                routes: ["rollback/plan", "rollback"],
-                parameters,
-                replaces_data: with_data,
-                asks: with_data && !force,
-                ..Change::default()
-            };
-            return match dry_run {
-                true => change.show_plan(api, &Format::for_people()).await,
-                false => Box::pin(change.carry_out(api, basis.as_deref(), wait)).await,
-            };
-        }
+        StackCommand::Rollback(flags) => return Box::pin(flags.run(api)).await,
         StackCommand::Rm { mut stacks, detach, consent } => {
             if stacks.is_empty() {
                 // A script's empty variable must not mean the folder's stack.

@@ -16,8 +16,11 @@ use crate::context::Daemon;
 use crate::format::Format;
 use crate::output::{Line, count};
 
-pub(crate) const EXIT_CODES: &str =
-    "The exit code is 0 if all is well, 2 if there is an alert or a fault, and 1 if the swarm does not answer.";
+pub(crate) const EXAMPLES: &str = "Examples:
+  skep status
+  skep status --format json
+
+The exit code is 0 if all is well, 2 if there is an alert or a fault, and 1 if the swarm does not answer.";
 const HAS_FAULTS: u8 = 2;
 /// Most rows without a fault in one section.
 const MAX_GOOD_ROWS: usize = 10;
@@ -137,10 +140,7 @@ impl Report {
         if self.lacks_leader {
             lines.extend([Line::default(), Line::text("`skep doctor` names the managers that are missing.")]);
         } else if let Some(worst) = self.services.first().filter(|row| row.tone >= Tone::Warning) {
-            lines.extend([
-                Line::default(),
-                Line::text(&format!("`skep service explain {}` looks for the cause.", worst.name)),
-            ]);
+            lines.extend([Line::default(), Line::text(&format!("`skep explain {}` looks for the cause.", worst.name))]);
         }
         lines
     }

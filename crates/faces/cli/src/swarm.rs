@@ -9,7 +9,7 @@ use crate::api::{Api, decode};
 use crate::complete;
 use crate::context::Daemon;
 use crate::format::List;
-use crate::swarm_backup::BackupCommand;
+use crate::swarm_backup::{self, BackupCommand, ExportArgs, RestoreArgs};
 use crate::time::seconds;
 use crate::upgrade::Upgrade;
 
@@ -18,13 +18,14 @@ pub enum SwarmCommand {
     /// Manage join tokens that expire or have limited uses
     #[command(subcommand)]
     JoinToken(JoinTokenCommand),
-    #[command(flatten)]
-    Backup(BackupCommand),
-    /// Upgrade all hosts to a release, one after the other; containers keep running
-    ///
-    /// Every host checks the file first. Workers are upgraded before managers, and the leader last. The upgrade stops
-    /// at the first host after which the swarm is unwell. A host whose new daemon does not come up gets its old program
-    /// back. Hosts that run the build already are skipped, so the command can be run again.
+    /// The same as `skep backup state export`
+    #[command(hide = true)]
+    Backup(ExportArgs),
+    /// The same as `skep backup state import`
+    #[command(hide = true)]
+    Restore(Box<RestoreArgs>),
+    /// The same as `skep upgrade`
+    #[command(hide = true)]
     Upgrade(Upgrade),
 }
 
@@ -57,27 +58,29 @@ pub enum JoinTokenCommand {
 
 const JOIN_TOKENS: &str = "/skep/join-tokens";
 
-pub(crate) async fn run(mut daemon: Daemon, command: SwarmCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(daemon: Daemon, command: SwarmCommand) -> anyhow::Result<()> {
     match command {
         SwarmCommand::JoinToken(command) => join_token(&Api::of(&daemon)?, command).await,
         SwarmCommand::Upgrade(upgrade) => Box::pin(upgrade.run(Api::of(&daemon)?)).await,
-        SwarmCommand::Backup(command) => {
-            // Scripts from the first release mean this host, and a restore must never reach another swarm by accident.
-            daemon.context.get_or_insert_with(|| "default".to_owned());
-            crate::swarm_backup::run(&Api::of(&daemon)?, command).await
-        }
+        SwarmCommand::Backup(arguments) => swarm_backup::run(daemon, BackupCommand::Export(arguments)).await,
+        SwarmCommand::Restore(arguments) => swarm_backup::run(daemon, BackupCommand::Import(arguments)).await,
     }
 }
 
-/// Hosts join at the address at which others reach this manager.
-pub(crate) async fn join_command(api: &Api, token: &str) -> anyhow::Result<String> {
+/// Returns the place in its swarm of the daemon that answers.
+pub(crate) async fn info(api: &Api) -> anyhow::Result<SwarmInfo> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Info {
         #[serde(default)]
         swarm: SwarmInfo,
     }
-    let Info { swarm } = api.get("/info").await?;
+    Ok(api.get::<Info>("/info").await?.swarm)
+}
+
+/// Hosts join at the address at which others reach this manager.
+pub(crate) async fn join_command(api: &Api, token: &str) -> anyhow::Result<String> {
+    let swarm = info(api).await?;
     let own = swarm.remote_managers.iter().flatten().find(|manager| manager.node_id == swarm.node_id);
     Ok(format!("docker swarm join --token {token} {}", own.map_or("MANAGER:2377", |manager| &manager.addr)))
 }

@@ -1,4 +1,4 @@
-//! `skep swarm backup` and `restore`: copy a backup between a file and the daemon, or restore one from a backup target.
+//! `skep backup state …`: copies the swarm's state from the daemon to a file, and back from a file or a backup target.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -22,6 +22,7 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use crate::api::Api;
+use crate::context::Daemon;
 use crate::credentials::{Credentials, MAX_KEY_KIB, read_recovery_key, read_text};
 use crate::system;
 
@@ -34,13 +35,8 @@ pub enum BackupCommand {
     /// passphrase, or without one with the unlock key if managers are locked (docker swarm update --autolock).
     /// Otherwise everyone who has the file can read it. Any manager can make a backup. A context counts only if
     /// --context names it.
-    Backup {
-        /// File to write; `-` is standard output
-        file: PathBuf,
-        /// Encrypt with the passphrase in this file
-        #[arg(long, value_name = "FILE")]
-        passphrase_file: Option<PathBuf>,
-    },
+    #[command(alias = "backup")]
+    Export(ExportArgs),
     /// Make this host the only manager of the swarm in a backup
     ///
     /// The host must be outside a swarm or, with --give-up swarm, its only manager. A file that is truncated,
@@ -52,9 +48,19 @@ pub enum BackupCommand {
     /// With --from the state comes from a backup target. If all hosts are lost, `skep backup recover` brings their data
     /// back, too.
     #[command(after_help = "Examples:
-  skep swarm restore swarm.backup --passphrase-file passphrase
-  skep swarm restore --from s3:https://s3.example.com/backups --recovery-key-file recovery.key")]
-    Restore(Box<RestoreArgs>),
+  skep backup state import swarm.backup --passphrase-file passphrase
+  skep backup state import --from s3:https://s3.example.com/backups --recovery-key-file recovery.key")]
+    #[command(alias = "restore")]
+    Import(Box<RestoreArgs>),
+}
+
+#[derive(Args)]
+pub struct ExportArgs {
+    /// File to write; `-` is standard output
+    file: PathBuf,
+    /// Encrypt with the passphrase in this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -145,12 +151,15 @@ struct SealArgs {
 /// Progress is reported each time that this many bytes have passed.
 const PROGRESS_STEP_BYTES: u64 = 8 * 1024 * 1024;
 
-pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::Result<()> {
+    // Scripts from the first release mean this host, and a restore must never reach another swarm by accident.
+    daemon.context.get_or_insert_with(|| "default".to_owned());
+    let api = &Api::of(&daemon)?;
     match command {
-        BackupCommand::Backup { file, passphrase_file } => {
+        BackupCommand::Export(ExportArgs { file, passphrase_file }) => {
             backup(&file, api, &SealArgs { passphrase_file, unlock_key_file: None }).await
         }
-        BackupCommand::Restore(mut arguments) => {
+        BackupCommand::Import(mut arguments) => {
             let Some(file) = arguments.file.take() else { return restore_from_target(api, *arguments).await };
             let RestoreArgs {
                 seal,

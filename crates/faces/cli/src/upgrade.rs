@@ -1,4 +1,4 @@
-//! `skep swarm upgrade`: all hosts check a file, and then install it one after the other.
+//! `skep upgrade`: all hosts check a file, and then install it one after the other.
 //!
 //! The manager decides the order and whether the swarm is well, and each host guards its own restart. This command
 //! stores nothing, so it can be interrupted and run again.
@@ -67,6 +67,11 @@ fn is_too_old(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(skep_client::Error::UnknownRequest(_)))
 }
 
+/// The API has Raft's word for a manager that is not the leader.
+pub(crate) fn role(node: &UpgradeHost) -> &str {
+    if node.role == "follower" { "manager" } else { &node.role }
+}
+
 fn report(node: &UpgradeHost, text: &str) {
     consent::explain(&[format!("{}: {text}", node.hostname)]);
 }
@@ -111,13 +116,15 @@ impl Upgrade {
             Upload::open(path, self.sha256.as_deref()).with_context(|| format!("cannot use {}", path.display()))?;
         let plan = self.plan_if_well(api).await.context("nothing was changed")?;
         let mut hosts = Self::survey(api, &plan, nodes).await.context("nothing was changed")?;
-        let order = Vec::from_iter(hosts.iter().map(|host| format!("{} ({})", host.node.hostname, host.node.role)));
+        let order = Vec::from_iter(hosts.iter().map(|host| format!("{} ({})", host.node.hostname, role(&host.node))));
         consent::explain(&[
             format!("{} has the SHA-256 {}.", path.display(), file.digest),
             format!("An upgrade restarts the daemons, but no container, in this order: {}.", order.join(", ")),
         ]);
         if !self.dry_run && !self.consent.force {
-            eprintln!("If the release converts the swarm's state, only a backup leads back: `skep swarm backup`.");
+            eprintln!(
+                "If the release converts the swarm's state, only a backup leads back: `skep backup state export`."
+            );
             consent::ask()?;
         }
         api.post(&format!("{PLAN}?digest={}&dry-run={}", file.digest, self.dry_run), &()).await?;

@@ -66,11 +66,14 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Back volumes up now; the same as `skep backup now`
+    /// The same as `skep backup now`
+    #[command(hide = true)]
     Backup(BackupArgs),
-    /// List the snapshots in the backup target; the same as `skep backup ls`
+    /// The same as `skep backup ls`
+    #[command(hide = true)]
     Snapshots(SnapshotsArgs),
-    /// Restore volumes from the backup target; the same as `skep backup restore`
+    /// The same as `skep backup restore`
+    #[command(hide = true)]
     Restore(RestoreArgs),
     Import(import::ImportArgs),
     Export(export::ExportArgs),
@@ -90,7 +93,7 @@ pub enum VolumeCommand {
     /// The files are copied, and stay set aside under the old name for a day. From then on a service that mounts the
     /// old name is refused, because it would start empty. Interrupting this command does not end the rename.
     Rename(copy::CopyArgs),
-    /// End a volume's requested move, its backup or its restore
+    /// End a volume's requested move, import or copy
     Cancel {
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
@@ -136,6 +139,14 @@ pub enum VolumeCommand {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Remove volumes that no service mounts; their data is set aside until `skep volume purge`
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volumes: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Give a volume's data up, so that the next task starts empty; or delete copies that are set aside
     ///
     /// Without --node no data is deleted: its host sets it aside, and `skep volume undo` can bring it back.
@@ -157,6 +168,7 @@ impl VolumeCommand {
     fn volumes(&mut self) -> Vec<&mut String> {
         match self {
             Self::Ls { .. } => Vec::new(),
+            Self::Rm { volumes, .. } => volumes.iter_mut().collect(),
             Self::Inspect { volume, .. }
             | Self::Move { volume, .. }
             | Self::Cancel { volume }
@@ -253,6 +265,14 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
         VolumeCommand::Purge { volume, copy, consent } => {
             with_consent(api, &volume, &Sacrifice::Purge { copy }, &consent).await?;
             undo::await_purge(api, &volume).await
+        }
+        VolumeCommand::Rm { volumes, consent } => {
+            for volume in &volumes {
+                let is_used = !api.get::<VolumeRow>(&path(volume)).await?.users.is_empty();
+                anyhow::ensure!(!is_used, "a service mounts {volume}: deploy without it, or remove its stack first");
+                with_consent(api, volume, &Sacrifice::Forget, &consent).await?;
+            }
+            Ok(())
         }
         VolumeCommand::Forget { volume, node, copy, consent } => {
             let sacrifice = node.map_or(Sacrifice::Forget, |node| Sacrifice::Discard { node, copy });

@@ -24,6 +24,9 @@ use crate::context::Daemon;
 pub struct WithToken {
     #[command(flatten)]
     daemon: Daemon,
+    /// Say which swarm is used, for a command that is passed on to docker
+    #[arg(long, hide = true)]
+    announce: bool,
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
@@ -32,6 +35,9 @@ pub struct WithToken {
 impl WithToken {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         let api = Api::of(&self.daemon)?;
+        if self.announce {
+            self.daemon.announce()?;
+        }
         let (program, arguments) = self.command.split_first().context("name a program")?;
         let directory = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
         let directory = directory.context("cannot create a directory for the socket")?;

@@ -1,7 +1,11 @@
 //! The command line. `skep daemon` takes dockerd's flags, so that a unit or harness made for dockerd starts it
 //! unchanged.
 
+#[cfg(test)]
+mod documented;
 mod lab;
+#[cfg(test)]
+mod released;
 
 use std::path::PathBuf;
 
@@ -16,9 +20,7 @@ pub(crate) use lab::LabCommand;
 #[command(
     name = "skep",
     version,
-    about = "Docker Swarm in one binary, with its own container engine, for the stock docker CLI",
-    after_help = "Start with `skep setup USER@HOST…` for your servers, or `skep lab up` for a swarm on this machine. \
-                  Then run `skep deploy` in a folder with a Compose file.",
+    about = "Run Compose projects on your own servers: Docker Swarm in one binary, for the stock docker CLI",
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
@@ -168,12 +170,60 @@ pub(crate) struct AdoptFlags {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
     fn the_definition_of_the_command_line_is_valid() {
-        use clap::CommandFactory;
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_first_help_page_has_about_twenty_commands_and_each_has_an_example() {
+        let help = |line: &str| {
+            let mut arguments = Vec::from_iter(line.split(' ').map(Into::into));
+            skep_cli::entry::parse::<Cli>(&mut arguments).err().unwrap().to_string()
+        };
+        let listed = |page: &str| {
+            let entries = page.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+            Vec::from_iter(entries.filter(|name| !name.is_empty()).map(str::to_owned))
+        };
+        let (daily, all) = (listed(&help("skep --help")), listed(&help("skep help --all")));
+        assert!((18..=22).contains(&daily.len()), "{daily:?}");
+        for name in &daily {
+            assert!(help(&format!("skep {name} -h")).contains(&format!("Examples:\n  skep {name}")), "{name}");
+        }
+        let program = Cli::command();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        assert_eq!(BTreeSet::from_iter(visible.map(|it| it.get_name().to_owned())), BTreeSet::from_iter(all));
+    }
+
+    #[test]
+    fn a_visible_flag_has_the_same_letter_everywhere_and_a_letter_has_one_meaning() {
+        /// Letters to which Docker and Compose give two meanings, or which `login` and `kubeconfig` have from them.
+        const SHARED_LETTERS: [char; 5] = ['a', 'f', 'n', 't', 'u'];
+        let (mut letters, mut meanings) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeMap::<_, BTreeSet<_>>::new());
+        let program = Cli::command();
+        // These two have the flags of dockerd.
+        let is_own = |command: &&clap::Command| !["daemon", "teardown"].contains(&command.get_name());
+        let mut commands = Vec::from_iter(program.get_subcommands().filter(is_own));
+        while let Some(command) = commands.pop() {
+            if command.is_hide_set() {
+                continue;
+            }
+            commands.extend(command.get_subcommands());
+            for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+                let Some((letter, name)) = flag.get_short().zip(flag.get_long()) else { continue };
+                letters.entry(name).or_default().insert(letter);
+                meanings.entry(letter).or_default().insert(name);
+            }
+        }
+        letters.retain(|_, letters| letters.len() > 1);
+        meanings.retain(|letter, names| names.len() > 1 && !SHARED_LETTERS.contains(letter));
+        assert!(letters.is_empty() && meanings.is_empty(), "{letters:?} {meanings:?}");
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub use intent::{
     BlobKind, Chore, ChoreWish, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom,
     RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
 };
+pub use kinds::automation::next_runs;
 pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
 pub use kinds::earlier_states::{EarlierState, STANDBY, StateKind, earlier_states};
 pub use kinds::git;

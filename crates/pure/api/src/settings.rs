@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Setting {
     pub key: String,
     /// The value or its default. Passwords are masked.
     pub value: String,
+    /// The value that applies while none is set.
+    #[serde(default)]
+    pub default: String,
     pub description: String,
 }
 

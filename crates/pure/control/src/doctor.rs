@@ -1,4 +1,4 @@
-//! Network diagnosis for `skep network doctor`.
+//! Network diagnosis for `skep doctor`.
 //!
 //! Decides which packets the hosts of a swarm have to exchange, what is wrong where they don't arrive, and what to do
 //! about it. Sends none itself.
@@ -244,10 +244,8 @@ fn unchecked_hosts(view: &View, asked: &[ProbedHost], findings: &mut Vec<Finding
     for host in asked {
         if let Err(error) = &host.answer {
             let says = format!("Host {} could not be checked: {error}.", host.name);
-            let advice = format!(
-                "Check that the daemon of {} runs a version with `skep network doctor`, and read its log.",
-                host.name
-            );
+            let advice =
+                format!("Check that the daemon of {} runs a version with `skep doctor`, and read its log.", host.name);
             findings.push(finding(true, says, advice));
         } else if let Ok((ProbeReport { blind: Some(why), .. }, _)) = &host.answer {
             findings.push(finding(true, format!("On host {} {why}.", host.name), "Run the daemon as root."));

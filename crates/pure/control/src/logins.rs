@@ -18,7 +18,7 @@ use skep_store::View;
 use crate::stacks::ImageOrders;
 use crate::volumes::arriving_services;
 
-/// The phrase in a task's error by which `skep service explain` knows a [`Logins::refusal`].
+/// The phrase in a task's error by which `skep explain` knows a [`Logins::refusal`].
 pub(crate) const LOGIN_REFUSED: &str = "refused the login";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Requests and results of `skep network doctor`. Docker has no such command, so the names in the JSON are our own.
+//! Requests and results of `skep doctor`. Docker has no such command, so the names in the JSON are our own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -67,4 +67,11 @@ impl RpcCode {
     pub fn text(self, description: impl std::fmt::Display) -> String {
         format!("rpc error: code = {self:?} desc = {description}")
     }
+
+    /// Takes the code out of an error's text. Only Docker's clients expect it.
+    pub fn removed_from(text: &str) -> String {
+        let parts = text.split_once("rpc error: code = ");
+        let parts = parts.and_then(|(before, rest)| Some([before, rest.split_once(" desc = ")?.1]));
+        parts.map_or_else(|| text.to_owned(), |parts| parts.concat())
+    }
 }

@@ -1,4 +1,4 @@
-//! Result of `skep service explain`: why a service is not as its spec asks, in sentences. Docker has no such command,
+//! Result of `skep explain`: why a service is not as its spec asks, in sentences. Docker has no such command,
 //! so the names in the JSON are our own.
 
 use serde::{Deserialize, Serialize};

@@ -104,7 +104,7 @@ pub struct ServiceRow {
     pub desired: u64,
     pub ports: String,
     pub health: Health,
-    /// The cause in `skep service explain`, while tasks are missing or visitors are not served.
+    /// The cause in `skep explain`, while tasks are missing or visitors are not served.
     pub finding: Option<Finding>,
     /// The problem will not go away by waiting.
     pub failing: bool,

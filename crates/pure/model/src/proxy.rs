@@ -32,7 +32,7 @@ pub fn identity_domain(service: &str) -> String {
     format!("{}.skep", service.to_lowercase())
 }
 
-/// The values of `skep proxy set`, by key.
+/// The values of `skep settings set proxy.…`, by key.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProxySettings(pub Labels);
 

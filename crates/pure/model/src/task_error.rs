@@ -1,4 +1,4 @@
-//! Phrases in a task's error that `skep service explain` recognises. A task's status stores its error as text only, as
+//! Phrases in a task's error that `skep explain` recognises. A task's status stores its error as text only, as
 //! in Docker, so the writer and the reader share these.
 
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";

@@ -140,7 +140,7 @@ impl<'a> Graph<'a> {
         let row = row_of_service(view, used, self.now);
         let is_unwell = row.health.tone == Tone::Bad || row.running < row.desired;
         if let Some(cause) = row.finding.filter(|_| is_unwell) {
-            let advice = format!("{} `skep service explain {name}` has more.", cause.advice).trim_start().to_owned();
+            let advice = format!("{} `skep explain {name}` has more.", cause.advice).trim_start().to_owned();
             found.push(say(&format!("is {}. {}", row.health.state, cause.says), advice));
         }
         found

@@ -137,7 +137,9 @@ fn node_problem(view: &View, node: &Node, now: Timestamp) -> String {
     if is_down(node) && node.spec.availability == Availability::Drain && now.since(node.status.since) < MAINTENANCE {
         String::new()
     } else if is_down(node) {
-        format!("Node {name} is down: {}.", node.status.message)
+        // Docker's text is `heartbeat failure for node in "unknown" state`, or a part of it.
+        let is_silent = node.status.message.starts_with("heartbeat failure");
+        format!("Node {name} is down: {}.", if is_silent { "it does not answer" } else { &node.status.message })
     } else if skep_model::disk::is_nearly_full(node) {
         format!("Node {name} gets no new tasks: its disk is nearly full.")
     } else {

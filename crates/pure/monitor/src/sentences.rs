@@ -129,6 +129,23 @@ pub fn audit(who: &str, what: &str, id: &str, name: &str) -> String {
         "service.promote" => format!("promoted the canary of the service {name}"),
         "volume.cancel" => format!("cancelled the work on the volume {name}"),
         "volume.discard" => format!("discarded copies of the volume {name}"),
+        "volume.keep-copy" => format!("kept a copy of the volume {name}"),
+        "volume.policy" => format!("changed the backup schedule or the standby of the volume {name}"),
+        "volume.purge" => format!("deleted the set-aside copies of the volume {name}"),
+        "volume.undo" => format!("took the volume {name} back to an earlier state"),
+        "backup-target.change-key" => "changed the recovery key".to_owned(),
+        "recovery.end-rehearsal" => "made this swarm production".to_owned(),
+        "recovery.resume" => "resumed the recovery of the swarm".to_owned(),
+        "registry.login" => format!("stored a login for the registry {name}"),
+        "registry.logout" => format!("removed the login for the registry {name}"),
+        "node.label" => format!("changed the labels of the node {name}"),
+        "stack.variables" => format!("changed the variables of the stack {name}"),
+        "stack.pull" => format!("looked for newer images of the stack {}", name.split(' ').next().unwrap_or(name)),
+        "stack.restart" | "stack.stop" | "stack.start" if name.contains(' ') => {
+            let (stack, services) = name.split_once(' ').unwrap_or_default();
+            format!("{} {} of the stack {stack}", past(verb).unwrap_or(verb), services.replace(' ', ", "))
+        }
+        "other" => "made a change that has no name of its own".to_owned(),
         "previews.enable" => format!("set up the previews of {name}"),
         "previews.disable" => format!("switched the previews of {name} off"),
         "stack.follow" => format!("made the stack {name} follow a branch"),
@@ -223,13 +240,15 @@ fn actor(who: &str) -> String {
 }
 
 fn past(verb: &str) -> Option<&'static str> {
-    const FORMS: [(&str, &str); 29] = [
+    const FORMS: [(&str, &str); 31] = [
         ("backup", "backed up"),
         ("commit", "committed"),
+        ("copy", "copied"),
         ("create", "created"),
         ("delete", "deleted"),
         ("deploy", "deployed"),
         ("destroy", "removed"),
+        ("export", "exported"),
         ("forget", "gave up"),
         ("import", "imported"),
         ("load", "loaded"),

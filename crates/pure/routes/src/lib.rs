@@ -2,7 +2,7 @@
 //!
 //! Decides which router a request belongs to, how a middleware changes it, and which certificates are due. Must not
 //! know sockets, clocks or the swarm's store. Managers compile the same labels as every host's proxy, so
-//! `skep service explain` reports what the proxies do.
+//! `skep explain` reports what the proxies do.
 //!
 //! Read first: [`config`] (the result), then [`compile()`].
 #![forbid(unsafe_code)]

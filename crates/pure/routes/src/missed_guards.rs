@@ -366,7 +366,7 @@ impl<'a> Site<'a> {
         Some(MissedGuard {
             says: format!("{page} {}: no route uses the middleware {name}", self.how_open(open)),
             advice: format!(
-                "Write {}. If {page} is open on purpose, remove the middleware, or define it with `skep proxy set`",
+                "Write {}. If {page} is open on purpose, remove the middleware, or define it with `skep settings set proxy.…`",
                 self.line_for(open, &[&name])
             ),
             is_certain: self.has_own_label(),

@@ -1,4 +1,4 @@
-//! The settings of `skep proxy set`, with the names of Traefik's static configuration.
+//! The settings of `skep settings set proxy.…`, with the names of Traefik's static configuration.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -198,7 +198,9 @@ impl Settings {
                 .find(|(name, listen)| listen.address.port() == *port || names.contains(&name.as_str()))
         };
         self.entry_points.get_key_value(&name).or_else(other).ok_or_else(|| {
-            format!("there is no entry point {name}; add it with `skep proxy set entrypoints.{name}.address=:PORT`")
+            format!(
+                "there is no entry point {name}; add it with `skep settings set proxy.entrypoints.{name}.address=:PORT`"
+            )
         })
     }
 
@@ -207,7 +209,9 @@ impl Settings {
         let Ok(port) = name_or_port.parse::<u16>() else { return self.entry_point(name_or_port) };
         let usual = || self.entry_point(USUAL_ENTRY_POINTS.iter().find(|(usual, _)| *usual == port)?.1[0]).ok();
         self.entry_points.iter().find(|(_, listen)| listen.address.port() == port).or_else(usual).ok_or_else(|| {
-            format!("the proxy has no port {port}; add it with `skep proxy set entrypoints.NAME.address=:{port}`")
+            format!(
+                "the proxy has no port {port}; add it with `skep settings set proxy.entrypoints.NAME.address=:{port}`"
+            )
         })
     }
 }

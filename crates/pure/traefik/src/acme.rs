@@ -107,7 +107,7 @@ fn adopt_provider(
     if !VARIABLES.iter().any(|(known, ..)| *known == provider) {
         take_section(settings, section);
         let why = format!(
-            "the provider {provider} is not built in, so wildcards are not renewed until you run `skep proxy set {hook}=PROGRAM`"
+            "the provider {provider} is not built in, so wildcards are not renewed until you run `skep settings set proxy.{hook}=PROGRAM`"
         );
         plan.report.leave(section, &why);
         return Ok(());

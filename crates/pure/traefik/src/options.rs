@@ -35,7 +35,7 @@ pub(crate) fn adopt_entry_points(
 ) -> Result<(), Stop> {
     if ["defaultentrypoints", "docker"].iter().any(|section| settings.keys().any(|key| object_of(key) == *section)) {
         return Err(Stop::Cannot(format!(
-            "{} has the options of Traefik v1; pass them to `skep proxy set`, and remove it",
+            "{} has the options of Traefik v1; pass them to `skep settings set proxy.…`, and remove it",
             traefik.name
         )));
     }
@@ -62,7 +62,7 @@ pub(crate) fn adopt_entry_points(
     }
     if report.ports.is_empty() {
         return Err(Stop::Cannot(format!(
-            "{} publishes no port of an entry point; pass its flags to `skep proxy set`, and remove it",
+            "{} publishes no port of an entry point; pass its flags to `skep settings set proxy.…`, and remove it",
             traefik.name
         )));
     }

@@ -44,7 +44,7 @@ pub const REFUSED: &[(&str, &str)] = &[
 /// Paths of keys that cause a warning and nothing else, each with the reason.
 pub const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("services.*.develop", "only `docker compose watch` reads it"),
-    ("services.*.attach", "a deploy shows no output of tasks; `skep stack logs` does"),
+    ("services.*.attach", "a deploy shows no output of tasks; `skep logs` does"),
     ("services.*.pull_refresh_after", "a tag is looked up again by `--pull` or by `pull_policy`"),
     ("services.*.ports.[].app_protocol", "it is a note for other tools"),
     ("services.*.volumes.[].bind.selinux", "skep does not relabel files"),

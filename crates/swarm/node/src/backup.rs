@@ -121,7 +121,7 @@ pub(crate) fn open(file: &[u8], key: &BackupKey) -> Result<View> {
     let end = file.iter().take(MAX_HEADER_BYTES).position(|byte| *byte == b'\n');
     let (line, mut rest) = match end {
         Some(at) => (std::str::from_utf8(&file[..at]).unwrap_or_default(), &file[at + 1..]),
-        None => return Err(bad("this is not a backup of a swarm made by `skep swarm backup`")),
+        None => return Err(bad("this is not a backup of a swarm made by `skep backup state export`")),
     };
     let header = header(line)?;
     let salt = STANDARD.decode(&header.salt).ok().and_then(|salt| <[u8; SALT_BYTES]>::try_from(salt).ok());
@@ -165,7 +165,7 @@ fn header(line: &str) -> Result<Header> {
         skep_backup: u32,
     }
     let Ok(Format { skep_backup: format }) = serde_json::from_str(line) else {
-        return Err(bad("this is not a backup of a swarm made by `skep swarm backup`"));
+        return Err(bad("this is not a backup of a swarm made by `skep backup state export`"));
     };
     if format > FORMAT {
         return Err(bad(format!(

@@ -158,7 +158,7 @@ impl std::fmt::Debug for JoinRequest {
     }
 }
 
-/// `skep swarm restore`.
+/// `skep backup state import`.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreRequest {
     pub listen_addr: String,

@@ -35,8 +35,8 @@ END
     [ -n "$acknowledged" ] || fail "the writer has written nothing"
     [ -z "$(comm -23 <(echo "$acknowledged") <(sql 'SELECT id FROM orders' | sort))" ] || fail "acknowledged rows are lost"
     write
-    ! skep stack rollback "$STACK" "$before" || fail "version 17 was started on the files of 18"
-    skep stack rollback "$STACK" "$before" --with-data --yes | tee rollback.log
+    ! skep rollback "$STACK" "$before" || fail "version 17 was started on the files of 18"
+    skep rollback "$STACK" "$before" --with-data --yes | tee rollback.log
     grep -q 'written since' rollback.log || fail "the rollback does not name the writes that it sets aside"
     [[ $(sql 'SHOW server_version') = 17* ]] || fail "the server is not version 17"
 
@@ -46,5 +46,5 @@ END
     ! deploy --yes || fail "a writer that exits was deployed"
     [[ $(sql 'SHOW server_version') = 18* ]] || fail "the server has not kept version 18"
     inside writer true || fail "the old writer does not run"
-    skep stack rollback "$STACK" "$before" --with-data --yes
+    skep rollback "$STACK" "$before" --with-data --yes
 }

@@ -32,5 +32,5 @@ fn the_commands_of_docker_volume_backup_and_ofelia_run_after_the_switch() {
 
     swarm.edit("    labels:", "    labels:\n      skep.backup: '@yearly'\n      orbiter.up: '3'");
     swarm.sh(DEPLOY).ok();
-    swarm.says("skep service explain app_db", "orbiter.up (Orbiter's labels have neither bounds nor a target");
+    swarm.says("skep explain app_db", "orbiter.up (Orbiter's labels have neither bounds nor a target");
 }

@@ -41,7 +41,7 @@ fn a_host_that_returns_gets_its_share_only_when_it_stays_and_affinities_hold() {
         let web = hosts("web");
         ["node1", "node2", "node3"].iter().all(|node| web.iter().filter(|own| own == node).count() == 3)
     });
-    swarm.soon("skep service explain app_web", "no task moves");
+    swarm.soon("skep explain app_web", "no task moves");
     await_answers(&load, 50);
     assert_eq!(swarm.decisions("app_web", "Moving").len(), 3);
     assert_eq!(load.so_far().1, [""; 0]);
@@ -64,8 +64,8 @@ fn a_high_priority_evicts_the_fewest_lower_tasks_and_never_an_equal_one() {
     [("small", 3), ("large", 1), ("equal", 1)].iter().for_each(|(name, count)| swarm.lab.await_running(name, *count));
     create("urgent", 3, "-l skep.priority=5");
     swarm.lab.await_running("urgent", 1);
-    swarm.says("skep service explain large", "to make room for urgent.1 (priority 5)");
+    swarm.says("skep explain large", "to make room for urgent.1 (priority 5)");
     create("huge", 4, "-l skep.priority=5");
-    swarm.soon("skep service explain huge", "insufficient resources");
+    swarm.soon("skep explain huge", "insufficient resources");
     assert_eq!(swarm.sh("docker service ps -q small equal urgent | wc -l").ok(), "5");
 }

@@ -21,7 +21,7 @@ fn the_count_follows_the_requests_and_neither_a_deploy_nor_a_leader_changes_it()
         "    environment: {NAME: two}\n    deploy: {update_config: {parallelism: 0}}\n    labels:",
     );
     swarm.sh(DEPLOY).ok();
-    swarm.sh("skep stack rollback app").ok();
+    swarm.sh("skep rollback app").ok();
     swarm.change_leader();
     swarm.lab.lab(&["kill", "node4"]).ok();
     swarm.lab.await_node(1, 4, "Down");
@@ -62,7 +62,7 @@ fn a_sleeping_service_starts_once_for_many_requests_and_a_websocket_keeps_it_awa
     swarm.sh(&format!("{create} --name idle {sleepy} skep/whoami")).ok();
     swarm.sh(&format!("{create} --name busy {hungry} busybox sh -c 'while :; do :; done'")).ok();
     swarm.await_decision("idle", "to 0");
-    swarm.soon("skep service explain busy", "needs more than the 2 tasks");
+    swarm.soon("skep explain busy", "needs more than the 2 tasks");
     assert_eq!(swarm.decisions("app_web", "Scaled").len(), 2);
 
     drop(socket);

@@ -19,7 +19,7 @@ fn runs_have_a_history_with_output_and_exit_code_and_a_failure_is_an_alert() {
     swarm.sh(DEPLOY).ok();
     swarm.says("skep schedule run app_report", "reports: 2");
     eventually(LATER, "the stored output", || swarm.list("app_report", "Runs")[1]["Output"] == "reports so far: 1\n");
-    swarm.says("skep service explain --exit-code app_report && echo well", "well");
+    swarm.says("skep explain --exit-code app_report && echo well", "well");
 
     swarm.sh(&format!("{CREATE} --name wrong -l skep.cron=nightly busybox")).fails("such as `30 2 * * *`");
     swarm

@@ -33,9 +33,9 @@ fn a_rollback_with_data_returns_to_the_rows_before_the_migration_and_sets_later_
     swarm.sh("skep backup now; skep backup now").ok();
     swarm.await_idle();
 
-    has(&shop.exits(1, "skep stack rollback shop --with-data"), &["before revision 2", "set aside", "--yes"]);
+    has(&shop.exits(1, "skep rollback shop --with-data"), &["before revision 2", "set aside", "--yes"]);
     swarm.sh("cp -a target/shop_data before").ok();
-    shop.exits(0, "skep stack rollback shop --with-data --force");
+    shop.exits(0, "skep rollback shop --with-data --force");
     // A state from after the rollback must not meet the data that it has undone.
     swarm.sh("skep backup now; mkdir mixed; mv before mixed/shop_data").ok();
     swarm.await_idle();
@@ -60,7 +60,7 @@ fn no_migration_runs_without_its_backup_unless_the_user_says_so() {
     has(&shop.exits(3, &format!("mv ../target ../lost; {DEPLOY}")), &["the backup of shop_data", "--no-backup"]);
     assert_eq!(shop.inside("app", "cat /data/rows"), "schema v1\nstart v1");
     shop.exits(0, &format!("{DEPLOY} --no-backup"));
-    shop.sh("skep stack rollback shop --with-data --force").fails("no later deploy has taken a backup");
+    shop.sh("skep rollback shop --with-data --force").fails("no later deploy has taken a backup");
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn the_newer_release_does_not_start_on_the_old_data_when_the_rollback_fails() {
     shop.deploy(0);
     shop.edit("compose.yaml", "v1", "v2");
     shop.deploy(0);
-    has(&shop.exits(4, "skep stack rollback shop --with-data --force"), &["shop_data has its old data"]);
-    swarm.soon("skep service explain shop_app", "has the data of another release");
+    has(&shop.exits(4, "skep rollback shop --with-data --force"), &["shop_data has its old data"]);
+    swarm.soon("skep explain shop_app", "has the data of another release");
     assert_eq!(std::fs::read_to_string(swarm.data(1, "shop_data").join("rows")).unwrap(), "schema v1\nstart v1\n");
     shop.deploy(0);
     assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");

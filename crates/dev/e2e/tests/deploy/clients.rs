@@ -118,7 +118,7 @@ fn an_operator_builds_and_deploys_only_its_stack(shell: &Shell) {
     };
     assert_eq!(complete("skep stack history sh"), "shop");
     assert_eq!(complete("skep stack logs shop a"), "app");
-    assert_eq!(complete("skep stack rollback shop 1"), "1");
+    assert_eq!(complete("skep rollback shop 1"), "1");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn the_history_outlasts_the_last_service_and_ends_with_docker_stack_rm() {
     project.write("key.txt", "honey");
     project.deploy(0);
     project.exits(0, "docker service rm shop_web");
-    project.exits(0, "skep stack rollback shop 1");
+    project.exits(0, "skep rollback shop 1");
     project.exits(0, "docker stack rm shop");
     shell.soon("skep stack history shop 2>&1 || true", "not found");
 }
@@ -166,5 +166,5 @@ fn two_reboots_are_no_crash_loop() {
         shell.soon("skep stack ps --all shop --format '{{.State}}' | xargs", states);
     }
     project.deploy(0);
-    shell.sh("skep service explain shop_db").ok();
+    shell.sh("skep explain shop_db").ok();
 }

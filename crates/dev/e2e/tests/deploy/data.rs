@@ -59,7 +59,7 @@ mod with_compose {
 
         project.exits(0, &format!("cd ../ci/shop; sed -i s/one/two/ compose.yaml; {DEPLOY}"));
         assert_eq!(in_swarm("select count(*) from orders"), "1000");
-        project.exits(0, "skep stack rollback shop");
+        project.exits(0, "skep rollback shop");
         assert_eq!(in_swarm("select count(*) from orders"), "1000");
     }
 }
@@ -83,7 +83,7 @@ fn data_of_any_size_comes_with_its_owners_and_a_fresh_clone_ships_only_its_edits
     let files = "cd /site; echo $(find * -type f | sort; cat theme.css)";
     assert_eq!(project.inside("web", files), "film plugins/a.php theme.css uploads/1.jpg uploads/2.jpg two");
     assert_eq!(project.inside("web", owners), "33:33");
-    project.exits(0, "skep stack rollback shop");
+    project.exits(0, "skep rollback shop");
     assert_eq!(project.inside("web", files), "film logo.png plugins/a.php theme.css uploads/1.jpg uploads/2.jpg one");
 }
 
@@ -107,7 +107,7 @@ fn files_that_may_be_data_stop_a_deploy_until_the_file_or_a_flag_settles_it() {
     assert_eq!(project.inside("app", read), "two real");
 
     project.inside("app", "printf 'task ' >/data/app.conf");
-    has(&project.exits(0, "skep stack rollback shop"), &["stay as tasks have written them: app.conf"]);
+    has(&project.exits(0, "skep rollback shop"), &["stay as tasks have written them: app.conf"]);
     assert_eq!(project.inside("app", read), "task real");
     project.write("data/app.conf", "three ");
     has(&project.deploy(1), &["--give-up ./data/app.conf"]);

@@ -92,7 +92,7 @@ fn a_secret_replaces_only_its_users(chain: &Project<'_>) {
     assert_eq!(password(), "second-password");
     shown += &chain.exits(0, "skep secret set chain_password - <password");
     assert_eq!(password(), "third-password");
-    shown += &chain.exits(0, "skep stack rollback chain");
+    shown += &chain.exits(0, "skep rollback chain");
     assert_eq!(password(), "second-password");
     assert_eq!(tasks()[1..], before[1..]);
 

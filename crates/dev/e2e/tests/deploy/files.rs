@@ -56,7 +56,7 @@ fn mounted_files_reach_a_node_that_joins_later_and_what_a_task_wrote_stays() {
     assert!(project.tasks("site") == site && project.tasks("app").is_disjoint(&app));
     let data = || project.inside("app", "cat /data/conf /data/db /data/log /state.json; echo; ls -A /data | wc -l");
     assert_eq!(data().trim(), "conf tworowsownsaved\n3");
-    project.exits(0, "skep stack rollback shop");
+    project.exits(0, "skep rollback shop");
     assert_eq!(data().trim(), "conf onerowsownsaved\n3");
 
     project.exits(0, "skep stack rm shop");
@@ -100,7 +100,7 @@ fn a_built_image_is_on_two_nodes_and_a_rollback_finds_it_after_a_prune() {
     let other = if copies == [2] { 3 } else { 2 };
     eventually(LATER, "the other worker has a copy", || has_first(&other));
 
-    project.exits(0, "skep stack rollback shop 1");
+    project.exits(0, "skep rollback shop 1");
     assert_eq!(project.inside("web", "cat /version"), "one");
 }
 

@@ -94,7 +94,7 @@ fn a_push_deploys_a_broken_commit_is_tried_once_and_a_rollback_holds() {
         has(&project.sh(&api("/skep/stacks")).ok(), &[&format!(r#""Revision":{revision}"#)]);
     };
     look_again(3);
-    project.exits(0, "skep stack rollback shop 1");
+    project.exits(0, "skep rollback shop 1");
     look_again(4);
 
     project.edit("compose.yaml", "no such table; exit 7", "version 3; exec sleep 1d");
@@ -278,7 +278,7 @@ fn a_rehearsal_runs_no_schedule_branch_alert_or_certificate_order_until_it_is_pr
         $create --name tick -l 'skep.cron=@every 2s' busybox echo ticked";
     shell.sh(script).ok();
     shell.soon("skep alert ls", "site");
-    shell.soon("skep service explain tick", "A due time was left out");
+    shell.soon("skep explain tick", "A due time was left out");
     let output = "docker service logs --raw shop_web; docker service logs --raw tick";
     assert_eq!(shell.sh(output).ok(), "version 1");
     assert!(outside.iter().all(|listener| listener.accept().is_err()), "the rehearsal has called out");

@@ -50,7 +50,7 @@ fn a_commit_to_other_files_neither_starts_a_stopped_stack_nor_undoes_a_rollback(
 
     tried(&project, &release(&project, "echo 2 >/version"));
     has(&project.sh(&api("/skep/stacks/shop/progress?revision=2")).ok(), &[r#""ExitCode":0"#]);
-    shell.sh("skep stack rollback shop").ok();
+    shell.sh("skep rollback shop").ok();
     has(&commit_to_blog("second"), &[r#""Revision":3"#, "A user has rolled it back"]);
     shell.says(VERSION, "version 1");
 }

@@ -42,7 +42,7 @@ fn private_images_are_run_and_mounted_and_keep_their_pins_until_a_pull() {
     assert_eq!(project.tasks("app"), tasks);
     project.exits(0, &format!("{deploy} --pull"));
     assert_eq!(version(), "second");
-    project.exits(0, "skep stack rollback shop");
+    project.exits(0, "skep rollback shop");
     assert_eq!(version(), "first");
 
     project.write("Dockerfile", "FROM scratch\nCOPY . /weights\n");
@@ -111,7 +111,7 @@ fn after_a_login_has_expired_a_task_gets_another_nodes_copy_or_the_login_that_is
     shell.sh("docker service scale -d tool=1").ok();
     let command = "`skep registry login node1:5000`";
     shell.soon("docker service ps --no-trunc --format {{.Error}} tool", "node1:5000 refused the login");
-    shell.soon("skep service explain tool", &format!("Store a new one with {command}"));
+    shell.soon("skep explain tool", &format!("Store a new one with {command}"));
     shell.sh("echo pollen | skep registry login node1:5000 -u bee --password-stdin").ok();
     shell.lab.await_running("tool", 1);
 

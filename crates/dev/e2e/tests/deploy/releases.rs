@@ -96,7 +96,7 @@ fn a_release_migrates_once_and_loses_no_request_and_a_broken_one_changes_nothing
     assert!(!output.contains('\x1b'), "{output:?}");
     assert_eq!((shop.tasks("web"), shop.tasks("db")), (webs, database));
 
-    shop.exits(0, "skep stack rollback shop 1");
+    shop.exits(0, "skep rollback shop 1");
     assert_eq!(shop.sh("get http://$NODE2:8080").ok(), "Host: web 1");
     assert_eq!(migrations(&shop), "1 2 broken");
     let (answered, lost) = load.so_far();

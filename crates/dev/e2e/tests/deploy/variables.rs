@@ -55,7 +55,7 @@ fn a_variable_changes_as_a_revision_and_outlives_deploys_and_the_stack() {
 
     has(&shop.exits(0, "skep env unset LEVEL"), &["from .env again"]);
     assert_eq!(expanded(&shop, "$LEVEL"), "info");
-    has(&shop.exits(0, "skep stack rollback"), &["variable LEVEL is set"]);
+    has(&shop.exits(0, "skep rollback"), &["variable LEVEL is set"]);
     has(&shop.exits(1, "skep env unset PASSWORD"), &["required variable PASSWORD"]);
     has(&shop.exits(1, "echo 'HASH=$2y$10$abc' | skep env set --from -"), &["single quotes"]);
     has(&shop.exits(1, "printf 'A=1\\nB=$A' | skep env set --from -"), &["B is made from a variable"]);

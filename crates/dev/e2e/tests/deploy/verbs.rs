@@ -45,7 +45,7 @@ fn a_stack_stops_and_starts_in_order_shows_a_page_and_repeats_no_migration() {
     shell.soon("get shop.test/log", "Down for maintenance");
     shell.says("get -i shop.test/log", "503");
     assert_eq!(shop.sh("skep stack ls --format '{{.State}} {{.Revision}}'").ok(), "stopped 1");
-    has(&shop.exits(0, "skep service explain shop_web; skep ps"), &["stopped by a user", "web: stopped"]);
+    has(&shop.exits(0, "skep explain shop_web; skep ps"), &["stopped by a user", "web: stopped"]);
     assert!(!shop.exits(0, "skep alert ls").contains("shop_web"));
 
     shop.exits(0, "skep start web");
@@ -61,7 +61,7 @@ fn a_stack_stops_and_starts_in_order_shows_a_page_and_repeats_no_migration() {
     has(&shop.exits(0, &format!("V=2 {DEPLOY}")), &["these stopped services start: web"]);
     assert_eq!(notes(&shop), "migrate +web2");
 
-    shop.exits(0, "skep restart web; skep stack rollback");
+    shop.exits(0, "skep restart web; skep rollback");
     assert_eq!(notes(&shop), "-web +web2 -web +web1");
 }
 
@@ -83,7 +83,7 @@ volumes: {data: }";
     shop.exits(0, "skep exec -T db touch /data/typo");
     shop.exits(0, "(skep restart db || echo status $?) >restarted 2>&1 &");
     eventually(LATER * 4, "the end of the restart", || shop.sh("cat restarted").ok().contains("status 1"));
-    shell.soon("skep service explain shop_db", "ago: stray word");
+    shell.soon("skep explain shop_db", "ago: stray word");
 }
 
 #[test]
@@ -187,7 +187,7 @@ volumes: {data: }";
     assert_eq!(versions(), ["2", "1"]);
     shop.deploy(0);
     assert_eq!(versions(), ["2", "2"]);
-    shop.exits(0, "skep stack rollback 1");
+    shop.exits(0, "skep rollback 1");
     assert_eq!(versions(), ["1", "1"]);
 
     shop.sh("skep restart wroker").fails("Did you mean worker?");
@@ -242,7 +242,7 @@ volumes: {data: }";
     shell.change("docker node update --availability active node1");
     assert_eq!(shop.sh("skep stop; skep run cache sh -c 'cat /data/rows; touch /data/bad'").ok(), "row");
     shell.change("docker node update --availability pause node1");
-    shop.sh("skep start").fails("skep service explain shop_cache");
+    shop.sh("skep start").fails("skep explain shop_cache");
     shop.exits(0, "skep stop; skep run cache rm /data/bad; skep start");
 }
 

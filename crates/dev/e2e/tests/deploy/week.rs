@@ -124,7 +124,7 @@ fn every_chore_of_a_week_with_django_is_one_command() {
     chore("skep start", "[ada]");
     club.edit("app/site_urls.py", "'first %s", "'second %s");
     chore(DEPLOY, "second Guild [ada]");
-    chore("skep stack rollback", "first Guild [ada]");
+    chore("skep rollback", "first Guild [ada]");
     club.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target; skep volume backup club_data");
 
     club.exits(

@@ -164,7 +164,7 @@ spec:
 fn pods_grow_by_their_memory_up_to_the_quota_and_get_a_token_for_an_audience() {
     let cluster = Cluster::new(1, 1);
     cluster.apply(SCALED_BY_MEMORY);
-    cluster.soon("skep service explain default_web", "than the ResourceQuota");
+    cluster.soon("skep explain default_web", "than the ResourceQuota");
     cluster.soon("kubectl get deployment web", "2/2");
     // A count by hand takes effect, and the autoscaler then corrects it.
     cluster.sh("kubectl scale deployment web --replicas 1").ok();

@@ -29,7 +29,7 @@ fn anti_affinity_leaves_a_replica_pending_and_a_drain_honours_the_budget() {
     cluster.apply(WEB);
     await_nodes("node1 node2 node3");
     let pending = cluster.get("pods --field-selector status.phase=Pending", "{.items[*].metadata.name}");
-    for command in ["kubectl describe pod $POD", "kubectl events --for pod/$POD", "skep service explain default_web"] {
+    for command in ["kubectl describe pod $POD", "kubectl events --for pod/$POD", "skep explain default_web"] {
         cluster.says(&format!("POD={pending}; {command}"), "pod anti-affinity not satisfied on 3 nodes");
     }
 

@@ -97,7 +97,7 @@ fn roll_out_under_load(cluster: &Cluster) {
     cluster.sh("kubectl annotate deploy/web kubernetes.io/change-cause=second --overwrite").ok();
     // Its shell ends at once.
     cluster.sh("kubectl set image deploy/web web=busybox").ok();
-    cluster.soon("skep service explain default_web", "to become ready, with 2 old pods left");
+    cluster.soon("skep explain default_web", "to become ready, with 2 old pods left");
     cluster.sh("kubectl rollout undo deploy/web --to-revision 1").ok();
     cluster.await_rollout("deploy/web");
     cluster.says("kubectl rollout history deploy/web | xargs", "CHANGE-CAUSE 2 second 3 second 4 first");
@@ -163,7 +163,7 @@ fn cut_off_an_ordinal(cluster: &Cluster) {
     let uid = || cluster.get(&format!("pod {pod}"), "{.metadata.uid}");
     let first = uid();
     cluster.lab.lab(&["partition", &node]).ok();
-    cluster.soon("skep service explain default_db_sts", "may still run on its node");
+    cluster.soon("skep explain default_db_sts", "may still run on its node");
     cluster.sh(&format!("kubectl delete pod {pod} --wait=false")).ok();
     cluster.soon("docker service ps default_db_sts | xargs", "Ready Ready");
     cluster.says(&format!("kubectl get pod {pod}"), "Terminating");

@@ -14,7 +14,7 @@ fn a_run_shows_in_commands_events_and_metrics() {
     assert_eq!(shell.sh("skep schedule run other").ok(), "a");
     shell.soon("skep schedule history report --format '{{.Run}} {{.Exit}} {{.Output}}'", "1 7 2951 2952");
     shell.says("skep schedule ls 2>&1", "Warning: report: Run 1 failed");
-    shell.says("skep service explain report", "Automation, schedule (@yearly)");
+    shell.says("skep explain report", "Automation, schedule (@yearly)");
 
     let events = "docker events --since 0 --until 0s -f type=automation -f service=report";
     // The CLI rounds `--until` down to a whole second, which leaves out the newest events.

@@ -101,10 +101,10 @@ fn commands_take_dockers_contexts_and_formats_and_complete_names() {
             r"DOCKER_HOST=$HOST2 skep --context far account ls --format 'table {{.Name}}\t{{.Role}}'",
             "NAME      ROLE\nada       admin",
         ),
-        ("SKEP_TOKEN=$(skep token create a --ttl 90d) skep service explain -c tls web --format {{.AsAsked}}", "true"),
+        ("SKEP_TOKEN=$(skep token create a --ttl 90d) skep explain -c tls web --format {{.AsAsked}}", "true"),
         ("skep token ls --format {{.Expires}}", "in 3 months"),
         ("skep lab ls --name $LAB --format {{.name}}", "node1\nnode2"),
-        (&complete("skep service explain w"), "web"),
+        (&complete("skep explain w"), "web"),
         (&complete("skep port-forward web.node2"), "web.node2"),
         (&complete("skep account rm -c far a"), "ada"),
     ] {

@@ -15,7 +15,7 @@ fn volumes_are_listed_moved_forgotten_and_promoted_by_those_who_may() {
     shell.soon(starts, "1");
     shell.soon(listed, "shop_data node1 ready shop_db []");
     shell.says("SKEP_COMPLETE=bash _CLAP_COMPLETE_INDEX=3 skep -- skep volume move s", "shop_data");
-    shell.says("skep service explain shop_db", "The volume shop_data has its home on node1.");
+    shell.says("skep explain shop_db", "The volume shop_data has its home on node1.");
     shell.soon("skep volume move shop_data node2", "node2 takes no tasks");
     shell.change("docker node update --availability active node2");
     shell.soon("skep volume ls --drain node1", "moves to node2");

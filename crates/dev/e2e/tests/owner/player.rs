@@ -242,7 +242,7 @@ impl Owner {
             Rule::StartsOnItsData,
             &format!("{name} runs where it should, or explain says why not"),
             || {
-                let explain = || self.world.ask(&format!("skep service explain {}", self.swarm_name(kind))).output;
+                let explain = || self.world.ask(&format!("skep explain {}", self.swarm_name(kind))).output;
                 self.world.tasks(name).iter().any(&is_wanted) || (explain().lines().any(is_reason) && !self.is_moving())
             },
         )

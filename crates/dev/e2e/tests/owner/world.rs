@@ -23,7 +23,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Errors that ask to run the command again.
 const OVERTAKEN: [&str; 2] = ["update out of sequence", "has changed since this plan was made"];
 const DESCRIBE_SWARM: &str =
-    "skep volume ls; skep backup status || true; docker service ls -q | xargs -rn1 skep service explain";
+    "skep volume ls; skep backup status || true; docker service ls -q | xargs -rn1 skep explain";
 
 /// Starts a host's daemon. The hosts share this machine's files, so each first gets its own `$SRV` and witness.
 const BOOT: &str = r#"#!/bin/sh -e

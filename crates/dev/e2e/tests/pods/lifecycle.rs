@@ -7,7 +7,7 @@ fn a_job_runs_its_containers_in_order_and_completes() {
     let Some(shell) = swarm(0) else { return };
     let say = |text: &str| format!("echo {text} >>/shared/story");
     shell.sh(&format!("{CREATE} --name job --mode replicated-job -l skep.sidecars=side -l skep.init=one,two -l skep.share=/shared busybox sh -c '{}'", say("main"))).ok();
-    shell.soon("skep service explain job", "the service side, which does not exist");
+    shell.soon("skep explain job", "the service side, which does not exist");
     for name in ["two", "one"] {
         shell.sh(&format!("{TEMPLATE} --name {name} --user 1000 busybox sh -c '{}'", say(name))).ok();
     }
@@ -44,7 +44,7 @@ fn a_crashed_container_restarts_in_place_with_a_fresh_root() {
     assert_eq!(shell.sh("skep pod logs --previous web.1.web").ok().trim(), "run 2");
     assert_eq!(shell.sh(identity).ok(), before);
     shell.says("curl -sS --unix-socket ${HOST1#unix://} http://d/metrics", "container=\"web\"} 2");
-    shell.says("skep service explain web", "web exited with code 137 (2 failures");
+    shell.says("skep explain web", "web exited with code 137 (2 failures");
     assert_eq!(shell.sh("docker -H $HOST2 ps -q -f label=com.docker.swarm.task.id").ok().lines().count(), 1);
 
     shell.sh("docker service rm web").ok();
@@ -110,7 +110,7 @@ fn a_pod_waits_for_a_missing_image_and_starts_by_itself() {
     let Some(shell) = swarm(0) else { return };
     shell.sh(&format!("{TEMPLATE} --name side localhost:1/later sleep 1d")).ok();
     shell.sh(&format!("{CREATE} --name web -l skep.sidecars=side busybox sleep 1d")).ok();
-    shell.soon("skep service explain web", "waits for an image: No such image: localhost:1/later");
+    shell.soon("skep explain web", "waits for an image: No such image: localhost:1/later");
     shell.sh("docker tag busybox localhost:1/later").ok();
     shell.soon(STATES, "web.1.web ready 0");
     assert_eq!(shell.sh("docker service ps -q web").ok().lines().count(), 1);

@@ -78,7 +78,7 @@ fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
         2,
         &(router("c", "c.dns.test", "dns") + " -l 'traefik.http.routers.c.tls.domains[0].main=*.dns.test'"),
     );
-    swarm.soon("skep service explain c", "Ordering a certificate for *.dns.test failed: cannot run");
+    swarm.soon("skep explain c", "Ordering a certificate for *.dns.test failed: cannot run");
     swarm.sh("mv later hook; skep proxy retry").ok();
     let all = |node| {
         format!(

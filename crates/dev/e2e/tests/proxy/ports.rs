@@ -26,7 +26,7 @@ fn the_proxy_listens_from_the_first_route_and_gives_way() {
     for publish in ["80:80", "mode=host,published=80,target=80"] {
         swarm.create("own", 1, &format!("--restart-condition none -p {publish}"));
         swarm.soon("get a", "name=own");
-        swarm.says("skep service explain a", "does not have port 80, because the service own publishes it");
+        swarm.says("skep explain a", "does not have port 80, because the service own publishes it");
         swarm.says("get -k https://a; docker service rm own", "name=a");
         swarm.soon("get a", "name=a");
     }
@@ -36,7 +36,7 @@ fn the_proxy_listens_from_the_first_route_and_gives_way() {
 
     swarm.sh("docker rm -f own; docker service create -d --no-resolve-image --name edge --replicas 0 traefik:v3").ok();
     swarm.soon("get -k https://a", REFUSED);
-    swarm.says("skep service explain a", "The proxy is off, because the service edge goes first.");
+    swarm.says("skep explain a", "The proxy is off, because the service edge goes first.");
     swarm.sh("skep proxy set enabled").ok();
     swarm.soon("get a", "name=a");
     swarm.sh("skep proxy unset enabled; docker service rm edge a").ok();
@@ -52,7 +52,7 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.create("admin", 1, "-l skep.http=a/admin -l skep.http.middlewares=login");
     swarm.soon("get a", "name=a");
     swarm.soon("get a/admin", "404");
-    swarm.says("skep service explain admin", "there is no middleware login");
+    swarm.says("skep explain admin", "there is no middleware login");
     swarm.says("skep proxy ls", "WARNING: admin: there is no middleware login");
     let login = "skep proxy set http.middlewares.login.basicauth.usersfile=/run/secrets/users";
     swarm.sh(login).fails("there is no secret users with the label skep.proxy=file");
@@ -62,7 +62,7 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.sh(r"printf '\357\273\277ann:%s\r\n' $(openssl passwd -apr1 'a rather long päss:word') | docker secret create -l skep.proxy=file users -").ok();
     swarm.sh(&format!("{login}; docker swarm update --task-history-limit 3")).ok();
     swarm.soon("get -u 'ann:a rather long päss:word' a/admin", "name=admin");
-    swarm.says("skep service explain admin", "Nothing is wrong");
+    swarm.says("skep explain admin", "Nothing is wrong");
     for (label, error) in [
         ("http=a:80", "the task's port goes into skep.http.port"),
         ("east-west.allow=x", "skep.east-west: a value is required"),
@@ -70,7 +70,7 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
         swarm.sh(&format!("docker service update -d --label-add skep.{label} a")).fails(error);
     }
     swarm.create("misplaced", 0, "--container-label skep.http=b");
-    swarm.says("skep service explain misplaced", "move them to deploy.labels");
+    swarm.says("skep explain misplaced", "move them to deploy.labels");
     swarm.sh("docker service rm a admin misplaced").ok();
     swarm.soon("docker network rm net && echo removed", "removed");
 }

@@ -18,7 +18,7 @@ fn an_account_signs_in_once_and_a_job_needs_only_a_url_and_a_token() {
     shell.sh("skep account sign-out ada").ok();
     laptop("skep stack ls").fails("`skep login` signs in again");
     laptop(&format!("cd shop; SSL_CERT_FILE=../ca.pem SKEP_URL=https://$NODE1 SKEP_TOKEN={token} {DEPLOY}")).ok();
-    shell.sh("skep service explain web").fails("Did you mean shop_web?");
+    shell.sh("skep explain web").fails("Did you mean shop_web?");
 }
 
 #[test]

@@ -82,7 +82,7 @@ volumes: {data: }";
             break;
         }
     }
-    in_time(&shell, "skep service explain shop_sleeper", "asleep");
+    in_time(&shell, "skep explain shop_sleeper", "asleep");
     // Samples come sooner for a watcher.
     let _watch = skep_e2e::Following::start(
         shell.script("exec curl -s --unix-socket ${DOCKER_HOST#unix://} http://d/skep/watch"),
@@ -106,7 +106,7 @@ fn nothing_is_green_without_a_quorum() {
     Project::new(&shell, "shop", "services: {web: {image: site}}").deploy(0);
     shell.lab.lab(&["kill", "node2"]).ok();
     in_time(&shell, "skep stack ls", "unknown");
-    in_time(&shell, "skep service explain shop_web", "no leader");
+    in_time(&shell, "skep explain shop_web", "no leader");
     in_time(&shell, "skep status || true", "unknown   node2");
     in_time(&shell, "skep doctor || true", "More than half of its managers must be online");
 }

@@ -114,7 +114,7 @@ fn each_is_named(breakages: &[Breakage]) {
         }
         open.is_empty()
     });
-    shell.sh("skep service explain --exit-code shop_well; ! skep timeline --kind alert | grep shop_well").ok();
+    shell.sh("skep explain --exit-code shop_well; ! skep timeline --kind alert | grep shop_well").ok();
 }
 
 /// Returns the first place that does not name the cause.
@@ -127,6 +127,6 @@ fn lack(shell: &Shell, service: &str, cause: &str, health: &serde_json::Value, a
     if !alerts.lines().any(|line| line.contains(&format!("/{service} ")) && line.contains(cause)) {
         return Some("an alert".to_owned());
     }
-    let explained = shell.sh(&format!("skep service explain --exit-code --format json {service}"));
+    let explained = shell.sh(&format!("skep explain --exit-code --format json {service}"));
     (explained.code == 0 || !explained.stdout.contains(cause)).then(|| format!("explain: {}", explained.stdout))
 }

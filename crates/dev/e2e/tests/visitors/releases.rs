@@ -81,11 +81,11 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
     let broken = "WORD=taken BEFORE='test $REQUEST_URI = / || STATUS=500' skep deploy --monitor 10s";
     has(&new.exits(4, &format!("{broken} --give-up STATUS")), &["errors in"]);
     shell.soon("get shop.test", "hello");
-    shell.soon("skep service explain new_web", "shop_web keeps the domains");
+    shell.soon("skep explain new_web", "shop_web keeps the domains");
     drop(visitors);
     new.exits(0, &format!("WORD=taken {DEPLOY} --give-up BEFORE"));
     shell.soon("get shop.test", "taken");
-    shell.soon("skep service explain shop_web", "new_web has taken its domains");
+    shell.soon("skep explain shop_web", "new_web has taken its domains");
     let stacks = shell.sh("skep stack ls").ok();
     assert!(!stacks.contains("down"), "{stacks}");
     has(&new.exits(1, "skep deploy -p copy"), &["belongs to the service new_web"]);

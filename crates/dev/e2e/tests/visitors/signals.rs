@@ -32,9 +32,9 @@ services:
     }
     assert_eq!(shell.sh("skep status").code, 2);
     shell.sh("docker exec shop_pool.1 sh -c 'echo FATAL: too many clients >/proc/1/fd/2'").ok();
-    in_time(&shell, "skep service explain shop_web", "ago: FATAL: too many clients");
-    in_time(&shell, "skep service explain shop_web", "A process in shop_web.1 is frozen");
-    let explained = shell.sh("skep service explain shop_web").ok();
+    in_time(&shell, "skep explain shop_web", "ago: FATAL: too many clients");
+    in_time(&shell, "skep explain shop_web", "A process in shop_web.1 is frozen");
+    let explained = shell.sh("skep explain shop_web").ok();
     assert!(explained.starts_with("shop_web uses shop_pool") && explained.contains("Changed "), "{explained}");
     shell.says(
         "curl -s --unix-socket ${DOCKER_HOST#unix://} http://d/metrics",
@@ -49,11 +49,11 @@ fn a_closed_port_and_a_record_of_another_server_are_found() {
     shell.sh("skep settings set alerts.delay=1s").ok();
     let hosts = shell.sh("echo $NODE2 shop.test >hosts; realpath hosts").ok();
     shell.lab.on(1, &["mount", "--bind", &hosts, "/etc/hosts"]).ok();
-    in_time(&shell, "skep service explain shop_web | sed '/^Not checked/,$d'", "the DNS records of http://shop.test");
+    in_time(&shell, "skep explain shop_web | sed '/^Not checked/,$d'", "the DNS records of http://shop.test");
     let wall = "table ip wall { chain in { type filter hook input priority 0; iifname eth0 tcp dport 80 reject; }; }";
     shell.lab.on(2, &["nft", wall]).ok();
     in_time(&shell, "skep alert ls", "Port 80 of node node2 is closed");
-    in_time(&shell, "skep service explain shop_web", "Visitors do not reach http://shop.test");
+    in_time(&shell, "skep explain shop_web", "Visitors do not reach http://shop.test");
     shell.says("skep doctor || true", "The proxy's port 80/tcp of node2");
     shell.sh("skep settings set alerts.check-network=false").ok();
     in_time(&shell, "skep status", "No faults and no alerts.");

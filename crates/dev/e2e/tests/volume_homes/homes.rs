@@ -32,13 +32,13 @@ fn a_task_waits_for_its_home_and_returns_to_its_data() {
 
     // conformance: differs | docker service with a volume, node down | the task waits for its data, and does not start empty elsewhere
     lab.lab(&["partition", &host]).ok();
-    swarm.soon("skep service explain db", &waits);
+    swarm.soon("skep explain db", &waits);
     lab.lab(&["heal"]).ok();
     swarm.await_on("db", home);
     await_starts(&swarm, home, "rows", 1);
 
     lab.lab(&["kill", &host]).ok();
-    swarm.soon("skep service explain db", &waits);
+    swarm.soon("skep explain db", &waits);
     lab.lab(&["start", &host]).ok();
     await_starts(&swarm, home, "rows", 2);
 
@@ -52,7 +52,7 @@ fn a_task_waits_for_its_home_and_returns_to_its_data() {
     // The host has a new node id after this, and is known by its marker.
     let token = swarm.sh("docker swarm join-token --quiet worker").ok();
     lab.docker(home, "swarm leave --force").ok();
-    swarm.soon("skep service explain db", &waits);
+    swarm.soon("skep explain db", &waits);
     lab.docker(home, &format!("swarm join --token {token} {}:2377", lab.address(1))).ok();
     await_starts(&swarm, home, "rows", 4);
     assert!(!swarm.has_volume(other(home), "rows"));

@@ -35,7 +35,7 @@ fn tasks_find_the_data_that_nodes_had_before_and_none_starts_without_it() {
     for task in ["reader.1", "reader.2", "bound.1", "shop_folder.1", "shop_external.1", "shop_anonymous.1"] {
         swarm.soon(&format!("docker exec {task} cat /data/rows"), "kept");
     }
-    swarm.soon("skep service explain bound", "/data/inner are in an anonymous volume");
+    swarm.soon("skep explain bound", "/data/inner are in an anonymous volume");
 
     swarm.change("docker service scale --detach shop_external=2");
     swarm.soon("docker service ps --no-trunc shop_external", "shop_external.1 writes to the volume orders");

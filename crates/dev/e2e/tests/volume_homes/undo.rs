@@ -17,7 +17,7 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     assert_eq!(lab.docker(2, "volume ls --quiet --filter dangling=true").ok(), "");
     lab.docker(2, "volume rm rows").ok();
     swarm.soon("skep volume ls --format '{{.Name}} {{.State}} {{.Copies}}'", "rows removed node2");
-    swarm.soon("skep volume ls | grep -o 'node2 (older)'", "node2 (older)");
+    swarm.soon("skep volume ls | grep -o '(older on node2)'", "(older on node2)");
     swarm.says("skep volume inspect rows", "to be removed");
     swarm.change("docker service scale --detach db=1");
     write("later");
@@ -26,7 +26,7 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
         swarm.sh("skep volume undo rows").ok();
         await_files(files);
     }
-    swarm.soon("skep service explain db", "is kept as .orders.skep-replaced-0123abcd");
+    swarm.soon("skep explain db", "is kept as .orders.skep-replaced-0123abcd");
 
     swarm.sh("skep volume purge rows").fails("--yes");
     swarm.sh("skep volume purge --force rows").ok();

@@ -20,7 +20,7 @@ fn a_task_and_a_plain_server_exclude_each_other_in_either_order_and_on_every_hos
     swarm.sh("skep deploy -p shop").fails(in_the_way);
     assert_eq!(swarm.sh("docker service ls --quiet").ok(), "");
     swarm.create("db", "rows", SLEEPS);
-    swarm.soon("skep service explain db", in_the_way);
+    swarm.soon("skep explain db", in_the_way);
     swarm.soon("docker service ps --format '{{.CurrentState}}' db", "Ready");
     lab.docker(2, "stop old-db-1").ok();
     swarm.await_on("db", 2);

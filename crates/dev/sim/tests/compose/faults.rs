@@ -93,7 +93,7 @@ fn the_errors_of_a_services_setup_do_not_make_later_ones_usual() {
 /// Returns the alerts that are sent when that of the site follows that of its database.
 fn sent_after_the_databases_alert(shop: &mut Watched) -> Vec<String> {
     let mut settings = Settings::default();
-    settings.set("alerts.ntfy", Some("http://ntfy.test/topic".into())).unwrap();
+    settings.set("alerts.ntfy", Some("http://ntfy.test/topic".into())).expect("a valid setting");
     shop.swarm.commit(vec![shop.swarm.view().put(Resource::new(ONLY, settings))]);
     let (mut notifier, mut present, mut sent) = (Notifier::default(), Problems::new(), Vec::new());
     let mut now = shop.swarm.now;

@@ -158,7 +158,7 @@ impl Takeover {
             Stage::Returned => return result,
             Stage::Done if self.back => return result,
             _ if self.back => "Run the same command again to go on.",
-            Stage::Done => "skep has the hosts: see `skep service explain NAME`, or add --back to return to Docker.",
+            Stage::Done => "skep has the hosts: see `skep explain NAME`, or add --back to return to Docker.",
             _ => "The switch is not complete. Run the same command again to go on, or add --back to return to Docker.",
         };
         result.map_err(|error| anyhow::anyhow!("{error:#}\n{advice}"))

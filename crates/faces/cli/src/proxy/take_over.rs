@@ -53,7 +53,7 @@ pub struct TakeOver {
     #[arg(short, long)]
     yes: bool,
     /// Do not ask, and switch even if routers stop working
-    #[arg(short, long)]
+    #[arg(long, short_alias = 'f')]
     force: bool,
     /// Give the ports back to Traefik; the settings and certificates stay
     #[arg(long, conflicts_with_all = ["name", "dry_run"])]

@@ -18,7 +18,8 @@ use crate::system::to_slashes;
 #[command(next_help_heading = "Project")]
 pub(super) struct StackChoice {
     /// Name of the stack [default: that of the project in this folder]
-    #[arg(short, long, value_name = "NAME", value_parser = project_name, add = complete::deployed_stacks())]
+    #[arg(short, long = "stack", alias = "project-name", value_name = "NAME", value_parser = project_name)]
+    #[arg(add = complete::deployed_stacks())]
     project_name: Option<String>,
     /// Compose file; may be repeated
     #[arg(short, long, value_hint = ValueHint::FilePath)]
@@ -74,7 +75,8 @@ pub struct StackName {
     #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
     stack: Option<String>,
     /// The same as STACK
-    #[arg(short, long, value_name = "NAME", value_parser = project_name, add = complete::deployed_stacks())]
+    #[arg(short, long = "stack", alias = "project-name", value_name = "NAME", value_parser = project_name)]
+    #[arg(add = complete::deployed_stacks())]
     project_name: Option<String>,
     /// Work on this preview of the stack
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = complete::previews())]

@@ -1,4 +1,4 @@
-//! `skep deploy`, `skep stack plan` and `skep stack config`: the commands that read a project.
+//! `skep deploy` and `skep stack config`: the commands that read a project.
 
 use std::process::ExitCode;
 
@@ -31,9 +31,11 @@ Ctrl-C only stops watching.";
 pub(crate) const DEPLOY_EXAMPLES: &str = "\
 Examples:
   skep deploy                                            the project in this folder
+  skep deploy --dry-run                                  only show what would change
   skep deploy web                                        one service, with those that it depends on
   skep deploy --preview fix-cart                         a disposable copy with its own domain and data
-  skep deploy -H ssh://root@manager                      on another machine, builds included
+  skep deploy --scale web=3                              with three replicas of web
+  skep deploy --pull                                     with the newest image of each tag
   skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
   skep deploy -p shop --git https://git.example.com/shop.git#main --watch
 
@@ -55,9 +57,12 @@ pub struct Deploy {
 
 #[derive(Args)]
 pub struct DeployFlags {
-    /// Print the plan, and change nothing, as `skep stack plan` does
+    /// Print the plan, and change nothing; the plan shows no value of a variable or secret
     #[arg(long, conflicts_with_all = ["watch", "unwatch", "basis"])]
     dry_run: bool,
+    /// Format of the plan of --dry-run: table, json, or a Go template such as '{{.Basis}}'
+    #[arg(long, requires = "dry_run")]
+    format: Option<String>,
     /// Build the images, which is the default without --dry-run
     #[arg(long, conflicts_with = "no_build")]
     build: bool,
@@ -136,7 +141,7 @@ pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8>
     change.parameters.extend(flags.no_backup.then(|| ("no-backup", "1".to_owned())));
     change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
     if flags.dry_run {
-        return change.show_plan(api, &Format::for_people()).await;
+        return change.show_plan(api, &flags.format.clone().map_or_else(Format::for_people, Format::new)).await;
     }
     let wait = WaitFlags { detach: flags.wait.detach && !flags.waits, ..flags.wait };
     Box::pin(change.carry_out(api, flags.basis.as_deref(), wait)).await

@@ -21,7 +21,7 @@ pub(super) struct ProjectFlags {
     #[arg(short = 'f', long = "file", value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = PROJECT)]
     files: Vec<String>,
     /// Name of the stack [default: the file's `name`, else the name of its folder]
-    #[arg(short = 'p', long = "project-name", value_name = "NAME", help_heading = PROJECT)]
+    #[arg(short = 'p', long = "stack", alias = "project-name", value_name = "NAME", help_heading = PROJECT)]
     #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
     pub(super) name: Option<String>,
     /// Enable the services of a profile; may be repeated, and '' is none [default: those of the last deploy]
@@ -96,7 +96,7 @@ pub(super) struct InputFlags {
 }
 
 #[derive(Args)]
-pub struct LeaveFlag {
+pub(super) struct LeaveFlag {
     /// Give up what a refusal has named: a volume, a folder, a ./path of the project or a variable. No data is deleted
     #[arg(long, value_name = "NAME", add = complete::volumes(), help_heading = DATA)]
     give_up: Vec<String>,

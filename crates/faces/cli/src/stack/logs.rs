@@ -1,4 +1,4 @@
-//! `skep stack logs`: the merged output of a stack's tasks.
+//! `skep logs`: the merged output of a stack's tasks.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

@@ -19,8 +19,17 @@ use crate::api::Api;
 #[derive(Subcommand)]
 pub enum Verb {
     /// List the project's tasks
+    #[command(after_help = "Examples:
+  skep ps
+  skep ps --all        with the tasks that have ended
+  skep ps -p shop      outside the project's folder")]
     Ps(OnStack<lists::TaskFlags>),
     /// Print the output of the project's services
+    ///
+    /// Without --follow, it prints at most the newest 10,000 lines of the stack, or of each service that is named.
+    #[command(after_help = "Examples:
+  skep logs -f web
+  skep logs --since 1h --search error")]
     #[command(mut_arg("file", |file| file.short(None)))]
     Logs(OnStack<logs::LogFlags>),
     /// Run a command once, in a new task of a service
@@ -43,17 +52,29 @@ pub enum Verb {
   skep cp web:/app/report.csv .
   skep cp ./uploads/. web:/app/uploads")]
     Cp(OnStack<copy::CopyFlags>),
-    /// Replace the tasks of services, as an update does
+    /// Restart services, task by task as in an update
+    #[command(after_help = "Examples:
+  skep restart web
+  skep restart         all services of the project")]
     Restart(OnStack<RestartFlags>),
     /// Stop services; their sites show a maintenance page
     ///
     /// Their schedules pause, and they raise no alert. `skep start` or a deploy starts them again.
+    #[command(after_help = "Examples:
+  skep stop worker
+  skep stop            all services of the project")]
     Stop(OnStack<StopFlags>),
     /// Start stopped services, and those that they depend on
+    #[command(after_help = "Examples:
+  skep start worker
+  skep start           all services of the project")]
     Start(OnStack<StartFlags>),
     /// Look for newer images, which the next deploy takes
     Pull(OnStack<Services>),
     /// Remove the project's stack; its volumes stay
+    #[command(after_help = "Examples:
+  skep down
+  skep down -p shop    outside the project's folder")]
     Down(OnStack<down::DownFlags>),
 }
 

@@ -24,7 +24,7 @@ use super::state::News;
 use super::{details, timeline};
 use crate::api::{Api, escaped, on_node};
 use crate::volume::{self, Sacrifice, backups, runs};
-use crate::{schedule, service, swarm, tunnel};
+use crate::{explain, schedule, service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch?focus=";
 /// The daemon sends a message every 10 seconds.
@@ -76,7 +76,7 @@ async fn follow(mut lines: Lines<impl AsyncBufRead + Unpin>, news: &Sender<News>
 
 pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
     let lines = match page {
-        Page::Explain(of) => service::explain(&api, &of.id).await.map(|it| service::lines(&it)),
+        Page::Explain(of) => explain::fetch(&api, &of.id).await.map(|it| explain::lines(&it)),
         // A refusal can be longer than the line for notices.
         Page::Preview(action, of, input) => {
             preview(&api, action, &of, input.trim()).await.or_else(|error| Ok(vec![format!("{error:#}")]))
@@ -276,9 +276,8 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
     let mut path = format!("{path}/update?version={}", version.index);
     match action {
         Action::Scale => {
-            let replicas =
-                spec.pointer_mut("/Mode/Replicated/Replicas").context("only a replicated service can be scaled")?;
-            *replicas = input.parse::<u32>().with_context(|| format!("{input:?} is no number of replicas"))?.into();
+            let number = input.parse().with_context(|| format!("{input:?} is no number of replicas"))?;
+            service::set_replicas(&mut spec, number)?;
         }
         Action::Restart => {
             let count = &mut spec["TaskTemplate"]["ForceUpdate"];

@@ -36,7 +36,8 @@ pub struct BackupArgs {
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
     pub(crate) volumes: Vec<String>,
     /// Back up the volumes of this stack
-    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME")]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
     stack: Option<String>,
     /// Back up all volumes that have a home; this is the default
     #[arg(long)]
@@ -57,7 +58,8 @@ pub struct SnapshotsArgs {
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
     pub(crate) volumes: Vec<String>,
     /// List the snapshots of this stack's volumes
-    #[arg(long, conflicts_with = "volumes", value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME")]
+    #[arg(conflicts_with = "volumes", value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
     stack: Option<String>,
     #[command(flatten)]
     list: List,
@@ -73,7 +75,8 @@ pub struct RestoreArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
     pub(crate) volume: Option<String>,
     /// Restore the volumes of this stack
-    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME")]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
     stack: Option<String>,
     /// Restore all volumes in the target
     #[arg(long)]

@@ -33,7 +33,8 @@ pub(super) struct TargetFlags {
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
     node: Option<String>,
     /// Give the volume to this stack, so that the stack's operators can use it
-    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME")]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
     stack: Option<String>,
     /// Show no progress
     #[arg(short, long)]

@@ -1,5 +1,6 @@
 //! Volumes and their backups as cells of a table and as lines of text, for `skep volume` and `skep top`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -51,7 +52,7 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             size: size(volume.bytes),
             bytes: volume.bytes,
             used_by: Vec::from_iter(volume.users.iter().map(|user| user.name.as_str())).join(", "),
-            copies: copies_cell(volume, |_| volume.replication.is_some()),
+            copies: copies_cell(volume),
             set_aside: set_aside_cell(&volume.copies),
             last_backup: volume.backup.as_ref().map_or_else(|| NONE.to_owned(), backup_cell),
             standby: volume.standby.as_ref().map_or_else(|| NONE.to_owned(), standby_cell),
@@ -63,15 +64,24 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
 impl<'a> Listed<'a> {
     /// Also marks the set-aside copies of a plain volume, which could pass for replicas. Scripts get the bare names.
     pub(crate) fn for_people(volume: &'a VolumeRow) -> Self {
-        Self {
-            copies: copies_cell(volume, |copy| volume.replication.is_some() || copy.is_set_aside()),
-            ..Self::from(volume)
+        if volume.replication.is_some() {
+            return Self::from(volume);
         }
+        let nodes = |is_older: bool| {
+            let copies = volume.copies.iter().filter(|copy| copy.is_set_aside() == is_older);
+            Vec::from_iter(BTreeSet::from_iter(copies.map(|copy| copy.node.as_str()))).join(", ")
+        };
+        let copies = match (nodes(false), nodes(true)) {
+            (present, older) if older.is_empty() => present,
+            (present, older) => format!("{present} (older on {older})").trim_start().to_owned(),
+        };
+        Self { copies, ..Self::from(volume) }
     }
 }
 
-fn copies_cell(volume: &VolumeRow, is_older: impl Fn(&CopyRow) -> bool) -> String {
-    let named = |copy: &CopyRow| if is_older(copy) { format!("{} (older)", copy.node) } else { copy.node.clone() };
+fn copies_cell(volume: &VolumeRow) -> String {
+    let mark = if volume.replication.is_some() { " (older)" } else { "" };
+    let named = |copy: &CopyRow| format!("{}{mark}", copy.node);
     // A node that has a copy in use is named once, or its data would seem to be old.
     let in_use = volume.replication.iter().flat_map(|row| &row.copies);
     let others = volume.copies.iter().filter(|copy| in_use.clone().all(|used| used.node != copy.node));

@@ -4,6 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use skep_kubeapi::Status;
+use skep_model::error::RpcCode;
 
 use crate::error::ApiError;
 
@@ -41,7 +42,5 @@ pub(super) fn status_of(error: impl Into<ApiError>) -> Status {
         StatusCode::SERVICE_UNAVAILABLE => "ServiceUnavailable",
         _ => "InternalError",
     };
-    // Only Docker's clients expect `rpc error: code = … desc = `.
-    let plain = message.strip_prefix("rpc error: ").and_then(|rest| rest.split_once(" desc = "));
-    Status::new(status.as_u16(), reason, plain.map_or(message.as_str(), |(_, text)| text))
+    Status::new(status.as_u16(), reason, RpcCode::removed_from(&message))
 }

@@ -1,4 +1,4 @@
-//! Backup and restore of a swarm's whole state, for `skep swarm backup` and `restore`. Docker has no such command, so
+//! Backup and restore of a swarm's whole state, for `skep backup state export` and `restore`. Docker has no such command, so
 //! the paths begin with `/skep`.
 
 use std::convert::Infallible;

@@ -60,7 +60,7 @@ async fn probe(State(state): State<ServerState>, Json(request): Json<ProbeReques
     }
     let (at, facts) = (now(), host::facts());
     let mut report = state.node().net().probe(request).await;
-    let advice = "If that is intended, run `skep proxy set enabled=false`.";
+    let advice = "If that is intended, run `skep settings set proxy.enabled=false`.";
     report.amiss.extend(state.node().proxy_obstacles().into_iter().map(|says| Finding {
         wrong: false,
         says,

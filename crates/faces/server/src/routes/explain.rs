@@ -1,4 +1,4 @@
-//! `skep service explain`: asks the hosts of a service's tasks, and returns the explanation.
+//! `skep explain`: asks the hosts of a service's tasks, and returns the explanation.
 
 use std::collections::BTreeMap;
 

@@ -81,7 +81,7 @@ fn wanted(node: &Node, query: &Params) -> Result<LogSearch> {
         ["", "", stack] => {
             (wanted.stack, wanted.services) =
                 (stack.to_owned(), view.services_and_runs_of(stack).map(|service| service.spec.name.clone()).collect());
-            // `skep stack logs` is often given a service's name.
+            // `skep logs` is often given a service's name.
             if wanted.services.is_empty() {
                 wanted.services.push(stack.to_owned());
             }

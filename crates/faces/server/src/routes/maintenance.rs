@@ -1,4 +1,4 @@
-//! Host maintenance: the progress of a drain, and the steps of `skep swarm upgrade`. Docker has no such routes.
+//! Host maintenance: the progress of a drain, and the steps of `skep upgrade`. Docker has no such routes.
 
 use std::time::Duration;
 

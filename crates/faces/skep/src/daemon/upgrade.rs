@@ -1,4 +1,4 @@
-//! The daemon's own steps in `skep swarm upgrade`: becoming the new program, and reporting that it has come up.
+//! The daemon's own steps in `skep upgrade`: becoming the new program, and reporting that it has come up.
 
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;

@@ -288,10 +288,7 @@ fn ports(facts: &Facts) -> Finding {
     };
     let taken: Vec<&Port> = facts.ports.iter().filter(|port| !port.is_ours).collect();
     if taken.is_empty() {
-        return ok(
-            "ports of a swarm",
-            "2377, 7946, 4789 and 4790 are free or skep's; `skep network doctor` tests them",
-        );
+        return ok("ports of a swarm", "2377, 7946, 4789 and 4790 are free or skep's; `skep doctor` tests them");
     }
     let advice = "a swarm needs them on every host: stop the other program, or give it other ports";
     fails("ports of a swarm", format!("taken: {}", names(&taken)), advice)

@@ -77,14 +77,19 @@ pub(super) fn keep_mode(view: &View, spec: &mut ServiceSpec, present: &Service) 
     }
 }
 
+/// Returns a sentence with the first runs of a schedule that is new, so that its user can check it.
+pub fn next_runs(view: &View, spec: &ServiceSpec, now: Timestamp) -> Option<String> {
+    let schedule_of = |spec| view.policy::<Cron>(spec)?.schedule;
+    let schedule = schedule_of(spec)?;
+    let present = view.service_named(&spec.name).and_then(|service| schedule_of(&service.spec));
+    let is_new = present.as_ref() != Some(&schedule);
+    is_new.then(|| format!("{} runs next at {}.", spec.name, schedule.upcoming(now).join(", ")))
+}
+
 /// Returns warnings about labels that may not do what their user expects.
-pub(super) fn pitfalls(view: &View, spec: &ServiceSpec, now: Timestamp) -> Vec<String> {
+pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::new();
     let present = view.find_service(&spec.name).ok().map(|service| &service.spec);
-    let schedule_of = |spec| view.policy::<Cron>(spec)?.schedule;
-    if let Some(schedule) = schedule_of(spec).filter(|new| present.and_then(schedule_of).as_ref() != Some(new)) {
-        warnings.push(format!("the service runs next at {}", schedule.upcoming(now).join(", ")));
-    }
     if view.is_scheduled(spec) && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
         warnings.push("it has no task until its run is due, so give the docker CLI --detach".to_owned());
     }

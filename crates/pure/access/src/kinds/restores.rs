@@ -175,7 +175,7 @@ fn check_wish(view: &View, wish: &RestoreWish) -> std::result::Result<(), String
     match &wish.selection {
         Selection::Volumes(names) if names.len() > 1 => Err("name one volume, or a stack".to_owned()),
         Selection::Volumes(names) if names.contains(SWARM_STATE) => {
-            Err("it is the swarm's state; use `skep swarm restore --from URL`".to_owned())
+            Err("it is the swarm's state; use `skep backup state import --from URL`".to_owned())
         }
         Selection::Stack(_) | Selection::All if !wish.path.is_empty() || !wish.load.is_empty() => {
             Err("a path or a load command is for one volume only".to_owned())

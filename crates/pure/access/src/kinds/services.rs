@@ -53,6 +53,8 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     rollback_choice::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
     let mut pitfalls = pitfalls(request, &spec);
+    // Docker's API has no place for news but the warnings.
+    pitfalls.extend(automation::next_runs(request.view, &spec, request.facts.now));
     pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
@@ -101,6 +103,8 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
+    // Docker's API has no place for news but the warnings.
+    pitfalls.extend(automation::next_runs(request.view, &spec, request.facts.now));
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     pitfalls.extend(super::protections::warn_of_new_image(request.view, service, &spec));
 
@@ -146,7 +150,7 @@ pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String>
     warnings.extend(diverging);
     warnings.extend(super::two_copies::pitfalls(view, spec));
     warnings.extend(pods::pitfalls(view, spec));
-    warnings.extend(automation::pitfalls(view, spec, request.facts.now));
+    warnings.extend(automation::pitfalls(view, spec));
     warnings.extend(backup_target::warn_if_missing(view, spec));
     warnings.extend(super::protections::warn_of_kept(view, spec));
     warnings.extend(warn_if_dashboard_gives_way(view, spec));

@@ -139,7 +139,7 @@ fn a_new_swarm_restores_each_stack_at_the_newest_moment_that_all_its_volumes_hav
     assert_eq!(chosen, "shop_data=d2 shop_wal=w2");
     assert!(told.contains("for lack of a snapshot of that moment: shop_files"), "{told}");
     swarm.refuses(&wish(Selection::Stack("blog".into()), |_| ()), "no such backups");
-    swarm.refuses(&restore(SWARM_STATE, |_| ()), "skep swarm restore");
+    swarm.refuses(&restore(SWARM_STATE, |_| ()), "skep backup state import");
 }
 
 #[test]

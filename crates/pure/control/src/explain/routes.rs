@@ -34,7 +34,7 @@ pub(crate) fn obstacle(view: &View, config: &Config, service: &Service, routers:
             routing.ports.values().flatten().next().map(|other| format!(", because the service {other} goes first"));
         return say(
             format!("The proxy is off{}.", reason.unwrap_or_default()),
-            "Free ports 80 and 443, and run `skep proxy set enabled=true`.",
+            "Free ports 80 and 443, and run `skep settings set proxy.enabled=true`.",
         );
     }
     if (routers.is_empty() || routers.iter().any(|router| router.service.is_none()))

@@ -82,18 +82,15 @@ pub(super) fn judge(view: &View, service: &Service, tasks: &[Arc<Task>], reach: 
 pub(crate) fn advice(view: &View, silent: &[Arc<Task>]) -> String {
     match behind_nat(view, silent) {
         Some(hosts) => {
-            format!(
-                "There is NAT in front of {hosts}. Run {TURN_ON}, or open the ports that `skep network doctor` names."
-            )
+            format!("There is NAT in front of {hosts}. Run {TURN_ON}, or open the ports that `skep doctor` names.")
         }
         None if crate::encryption::in_force(view).is_some() => {
-            "Encrypted traffic between hosts has a UDP port of its own, usually 4790: `skep network doctor` tests it."
+            "Encrypted traffic between hosts has a UDP port of its own, usually 4790: `skep doctor` tests it."
                 .to_owned()
         }
-        None if anywhere::is_on(view) => "`skep network doctor` shows the paths between the hosts.".to_owned(),
+        None if anywhere::is_on(view) => "`skep doctor` shows the paths between the hosts.".to_owned(),
         None => {
-            "A firewall may drop the overlay's UDP packets between the hosts. `skep network doctor` names the port."
-                .to_owned()
+            "A firewall may drop the overlay's UDP packets between the hosts. `skep doctor` names the port.".to_owned()
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod fields;
 mod moves;
 mod rehearsal;
 
+use skep_access::next_runs;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::plan::{DataPlan, PlannedAction, ServicePlan, StackPlan};
 use skep_model::stack::variables;
@@ -49,6 +50,7 @@ pub fn preview(
         import.node = home.map(|node| node.id.to_string()).unwrap_or_default();
     }
     plan.others = other_objects(before, after, wanted);
+    plan.others.extend(wanted.content.services.values().filter_map(|entry| next_runs(before, &entry.spec, now)));
     let is_kept = |service: &ServicePlan| service.action == PlannedAction::Keep && service.stops.is_empty();
     let follows_failure = before.get::<Stack>(stack).is_some_and(|stored| {
         stored.status.ended.get(&stored.spec.wanted).is_some_and(|ended| ended.outcome.failure().is_some())

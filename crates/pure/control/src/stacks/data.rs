@@ -134,7 +134,7 @@ pub(super) fn note_swap(plan: &mut Plan, view: &View, stack: &str, status: &mut 
 /// Returns sentences on the data that a failed rollback has replaced. The newer release must not return to that.
 pub(super) fn replaced(revision: &Revision) -> Vec<String> {
     if let DataStep::Convert(volumes) = &revision.data_step {
-        let way_back = format!("`skep stack rollback {} --with-data` returns to the old one", revision.stack);
+        let way_back = format!("`skep rollback {} --with-data` returns to the old one", revision.stack);
         return volumes
             .keys()
             .map(|name| format!("{name} has the files of the new major version: {way_back}."))

@@ -157,7 +157,7 @@ impl<'a> Rollback<'a> {
         if live.is_some_and(|live| must_keep(self.view, self.failed, live, old)) {
             self.left.push(format!(
                 "{name} keeps its new image, which may have upgraded the files in its volumes. If the old image can \
-                 read them, run `skep stack rollback {} {}`.",
+                 read them, run `skep rollback {} {}`.",
                 self.failed.stack, self.good.number
             ));
             return false;

@@ -342,7 +342,8 @@ impl Reader {
             .iter()
             .all(|name| ["@kubernetescrd", "@file", "@swarm"].iter().any(|provider| name.ends_with(provider)))
         {
-            let why = "name a Middleware as NAMESPACE-NAME@kubernetescrd, or one of `skep proxy set` as NAME@file";
+            let why =
+                "name a Middleware as NAMESPACE-NAME@kubernetescrd, or one of `skep settings set proxy.…` as NAME@file";
             return Err((format!("{TRAEFIK}router.middlewares"), why.to_owned()));
         }
         Ok(names.into_iter().map(RouteFilter::Shared).collect())

@@ -39,12 +39,12 @@ impl Kind for Gateways {
             ("spec.listeners.tls.mode", Use::Only(&["Terminate"], "use a TCP listener")),
             ("spec.listeners.tls.certificateRefs.kind", Use::Only(&["Secret"], "name a Secret")),
             ("spec.listeners.tls.certificateRefs.group", Use::Only(&["core"], "name a Secret")),
-            ("spec.listeners.tls.options", Use::Refused("use `skep proxy set tls.options.default…`")),
+            ("spec.listeners.tls.options", Use::Refused("use `skep settings set proxy.tls.options.default…`")),
             ("spec.addresses", Use::Refused("the proxy listens on every host; an entry point can have an address")),
-            ("spec.tls", Use::Refused("use `skep proxy set tls.options.default…`")),
+            ("spec.tls", Use::Refused("use `skep settings set proxy.tls.options.default…`")),
             ("spec.allowedListeners", Use::Refused("list all listeners in the Gateway")),
             ("spec.defaultScope", Use::Refused("name the Gateway in the parentRefs of its routes")),
-            ("spec.infrastructure", Use::Refused("configure the proxy with `skep proxy set`")),
+            ("spec.infrastructure", Use::Refused("configure the proxy with `skep settings set proxy.…`")),
         ]
     }
 

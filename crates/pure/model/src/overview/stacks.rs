@@ -250,7 +250,7 @@ pub struct FailureReport {
     pub service: String,
     /// A sentence.
     pub reason: String,
-    /// The findings of `skep service explain` when the failure was first seen.
+    /// The findings of `skep explain` when the failure was first seen.
     pub findings: Vec<Finding>,
     /// The failed task and its node, such as `shop_web.1@node2`; empty if no task failed.
     pub task: String,

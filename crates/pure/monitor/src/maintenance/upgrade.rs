@@ -55,7 +55,7 @@ pub fn node_problems(
         let name = &node.description.hostname;
         if node.status.state != NodeState::Ready {
             let state = word(node.status.state);
-            problems.push(format!("node {name} is {state}: bring it back, or remove it with `docker node rm`"));
+            problems.push(format!("node {name} is {state}: bring it back, or remove it with `skep node rm`"));
         } else if node.role != node.spec.role {
             problems.push(format!("node {name} is changing its role"));
         } else if node.role == Role::Manager && reachability(node) != Reachability::Reachable {
@@ -75,7 +75,7 @@ pub fn service_problems(view: &View, now: Timestamp) -> Vec<String> {
     let services = unwell.map(|(_, row)| {
         let name = &row.name;
         let tasks = format!("{} of {} tasks", row.running, row.desired);
-        format!("service {name} runs {tasks} ({}): see `skep service explain {name}`", row.health.state)
+        format!("service {name} runs {tasks} ({}): see `skep explain {name}`", row.health.state)
     });
     let moving = volumes::rows(view, now).into_iter().filter(|volume| volume.moving.is_some());
     services.chain(moving.map(|volume| format!("volume {} is being moved", volume.name))).collect()

@@ -203,7 +203,7 @@ impl WayIn {
             Outcome::Passes => {}
             Outcome::Fails(reason) => {
                 let says = format!("Containers cannot reach each other between hosts: {reason}.");
-                round.raise(NETWORK_CLOSED, SWARM, &says, "`skep network doctor` says what to change.");
+                round.raise(NETWORK_CLOSED, SWARM, &says, "`skep doctor` says what to change.");
             }
         }
         view.nodes().take(MAX_HOSTS).for_each(|node| self.judge_ports(round, node));

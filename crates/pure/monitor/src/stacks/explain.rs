@@ -1,4 +1,4 @@
-//! Adds to `skep service explain` what the deploy of a service's stack means for it.
+//! Adds to `skep explain` what the deploy of a service's stack means for it.
 
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
@@ -62,6 +62,6 @@ fn at_gate(view: &View, stack: &str, deploy: &Deploy, service: &str) -> Option<F
             deploy.revision,
             Vec::from_iter(conditions).join(" and ")
         ),
-        advice: format!("If that takes long, see `skep service explain {}`.", closed.first()?.service),
+        advice: format!("If that takes long, see `skep explain {}`.", closed.first()?.service),
     })
 }

@@ -103,8 +103,8 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             let good = view.last_good(&kept.spec.stack).filter(|good| has_backup && good.number < number);
             // Many programs migrate by themselves.
             let doubt = if migrations.is_empty() { "If the release has made changes to the data, " } else { "" };
-            let way_back = good
-                .map(|it| format!("{doubt}`skep stack rollback {} {} --with-data` undoes them.", it.stack, it.number));
+            let way_back =
+                good.map(|it| format!("{doubt}`skep rollback {} {} --with-data` undoes them.", it.stack, it.number));
             (ROLLED_BACK, migrations.iter().map(note).chain(way_back).collect())
         }
         Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),
@@ -266,7 +266,7 @@ fn deadline_advice(stack: &str, service: &Service) -> String {
     let name = &service.spec.name;
     let short_name = name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
     format!(
-        "The deploy gives up after {} (label skep.update-deadline); `skep stack logs {stack} {short_name}` shows its output.",
+        "The deploy gives up after {} (label skep.update-deadline); `skep logs -p {stack} {short_name}` shows its output.",
         in_words(deadline)
     )
 }

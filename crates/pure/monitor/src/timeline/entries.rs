@@ -250,6 +250,10 @@ fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a Strin
 
 /// Leaves out requests that change the swarm's state, because the change has a line of its own.
 pub fn of_audit_line(view: &View, at: Timestamp, who: &str, what: &str, name: &str) -> Option<TimelineEntry> {
+    // Such a line is a side effect of a change that has its own.
+    if what == "other" {
+        return None;
+    }
     if what == "request" && !["/containers/", "/file ", "/prune"].iter().any(|part| name.contains(part)) {
         return None;
     }

@@ -242,7 +242,7 @@ impl<'a> Compiler<'a> {
         let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
         let is_usable = |same: &Vec<Definition<'_>>| is_guest(from) || !same.iter().any(|one| is_guest(one.owner));
         keys.find(|key| self.definitions.get(key).is_some_and(is_usable)).ok_or_else(|| {
-            format!("there is no {noun} {reference}; define it in a label or with `skep proxy set {protocol}.{noun}s.{name}.OPTION=VALUE`")
+            format!("there is no {noun} {reference}; define it in a label or with `skep settings set proxy.{protocol}.{noun}s.{name}.OPTION=VALUE`")
         })
     }
 

@@ -84,7 +84,7 @@ fn routes(routing: &Routing, common: &Config, files: &skep_routes::Files) -> Pro
         let asks_for_certificate = |key: &String| key.to_lowercase().ends_with(".certresolver") || key == "skep.http";
         status.warnings.extend(guests.filter(|guest| guest.labels.keys().any(asks_for_certificate)).map(|guest| {
             format!(
-                "{}: a worker's container gets no certificate; allow it with `skep proxy set providers.docker.trustedNodes=NODE_ID`",
+                "{}: a worker's container gets no certificate; allow it with `skep settings set proxy.providers.docker.trustedNodes=NODE_ID`",
                 guest.name
             )
         }));

@@ -1,4 +1,4 @@
-//! `skep swarm restore`: restores a backup of a swarm's state as a swarm of one manager.
+//! `skep backup state import`: restores a backup of a swarm's state as a swarm of one manager.
 //!
 //! The restored state is built in `swarm.restoring` and replaces `swarm/` by a rename. The previous state stays in
 //! `swarm.replaced` until the restored manager leads, and comes back if it does not. After a crash in between, the next

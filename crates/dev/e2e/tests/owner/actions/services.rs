@@ -124,13 +124,13 @@ fn roll_stack_back(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
     super::files::edit_config(owner, kind, choice)?;
     owner.audit()?;
     if choice.is_multiple_of(2) {
-        owner.world.run("skep stack rollback shop")?;
+        owner.world.run("skep rollback shop")?;
         return owner.world.write("nginx.conf", &config);
     }
     let history = owner.world.ask("skep stack history shop --format '{{.Revision}} {{.State}}'").output;
     let oldest = history.lines().find_map(|line| line.strip_suffix(" deployed")).unwrap_or_default();
     let kinds = Vec::from_iter(owner.project.services.iter().map(|service| service.kind));
-    owner.risk(&kinds, &format!("skep stack rollback shop {oldest}"))?;
+    owner.risk(&kinds, &format!("skep rollback shop {oldest}"))?;
     owner.world.witness().examine_all()?;
     owner.deploy_with_other_data()
 }

@@ -80,7 +80,7 @@ pub(super) fn old_label(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
             owner.world.run(&format!("{deploy} {flag}"))?;
         }
     }
-    owner.risk(&[kind], "skep stack rollback shop")?;
+    owner.risk(&[kind], "skep rollback shop")?;
     owner.audit()?;
     owner.deploy()
 }

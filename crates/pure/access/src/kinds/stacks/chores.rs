@@ -40,9 +40,7 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
     let is_busy = present.stored.as_ref().is_some_and(|stored| stored.spec.is_busy(stored.status));
     if is_busy && matches!(wish.chore, Chore::Stop | Chore::Restart) {
         let stack = present.name;
-        return Err(conflict(format!(
-            "a deploy of {stack} is under way: wait for its end, or run `skep stack rollback`"
-        )));
+        return Err(conflict(format!("a deploy of {stack} is under way: wait for its end, or run `skep rollback`")));
     }
     let content = present.found();
     let mut names = full_names(&wish.stack, &content, &wish.services)?;
@@ -80,7 +78,8 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
             ("stack.pull", remember_pull(&present, &services)?)
         }
     };
-    let mut admitted = request.admit_as(action, &wish.stack, changes);
+    let subject = [std::slice::from_ref(&wish.stack), &wish.services].concat().join(" ");
+    let mut admitted = request.admit_as(action, subject, changes);
     if let Some(preview) = request.view.get::<Preview>(&wish.stack).filter(|_| wish.chore == Chore::Stop) {
         // No request wakes what a user has stopped.
         let sleepers = preview.status - &services.iter().map(|service| service.id.clone()).collect();

@@ -96,7 +96,7 @@ fn check_proxy_ports(request: &Request<'_>, spec: &ServiceSpec) -> Result<()> {
         if taken.contains(&port.published_port) {
             return Err(conflict(format!(
                 "{} cannot publish port {}, because skep's proxy serves routes on it: give the service a route with \
-                 the label skep.http, publish another port, or run `skep proxy set enabled=false`",
+                 the label skep.http, publish another port, or run `skep settings set proxy.enabled=false`",
                 spec.name, port.published_port
             )));
         }

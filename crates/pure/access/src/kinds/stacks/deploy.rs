@@ -217,7 +217,7 @@ fn check_limits(wish: &StackWish) -> Result<()> {
     let files: usize = wish.services.values().map(|service| service.files.len()).sum();
     let objects = wish.networks.len() + wish.secrets.len() + wish.configs.len() + files;
     let problem = if services == 0 {
-        format!("has no services; `skep stack rm {name}` removes a stack")
+        format!("has no services; `skep down -p {name}` removes a stack")
     } else if services > MAX_SERVICES {
         format!("has {services} services, and may have {MAX_SERVICES}: split it")
     } else if objects > MAX_OBJECTS {

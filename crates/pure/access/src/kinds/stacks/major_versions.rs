@@ -168,7 +168,7 @@ fn confirm_unsupported_steps(
         );
         let advice = match next_major {
             Some(next) => format!("Upgrade it to version {next} first"),
-            None => format!("`skep stack rollback {} --with-data` returns to an earlier version's files", present.name),
+            None => format!("`skep rollback {} --with-data` returns to an earlier version's files", present.name),
         };
         if !is_confirmed && !request.facts.is_plan {
             return Err(Denied::BadRequest(format!(
@@ -208,7 +208,7 @@ pub(super) fn plan(
             database.name(),
             mount.name
         ));
-        effects.changes.push(format!("`skep stack rollback {} --with-data` returns to {of_files}.", present.name));
+        effects.changes.push(format!("`skep rollback {} --with-data` returns to {of_files}.", present.name));
         effects.needs_confirmation = true;
         conversions.insert(mount.name, conversion);
     }

@@ -162,7 +162,7 @@ impl<'a> Uploads<'a> {
             }
             return Err(conflict(format!(
                 "the network {name} exists with another `{key}`, and a network cannot change: give it a new `name`, \
-                 or run `skep stack rm {}` first, which keeps the volumes, but removes the services and their secrets",
+                 or run `skep down -p {}` first, which keeps the volumes, but removes the services and their secrets",
                 self.present.name
             )));
         }

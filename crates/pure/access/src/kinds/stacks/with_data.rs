@@ -26,7 +26,7 @@ pub(super) fn restorations(
     };
     let (before, release) = find(view, target).ok_or_else(|| {
         let others = view.revisions(stack).into_iter().filter(|it| find(view, it).is_some()).map(|it| it.number);
-        let other = others.max().map(|other| format!(" `skep stack rollback {stack} {other} --with-data` has one."));
+        let other = others.max().map(|other| format!(" `skep rollback {stack} {other} --with-data` has one."));
         refuse(format!(
             "no later deploy has taken a backup of it.{} A rollback without --with-data needs none, and `skep backup \
              restore --stack {stack}` takes any snapshot",

@@ -19,7 +19,7 @@ use crate::write::Write;
 /// The namespace with the Secrets of ClusterIssuers.
 const CLUSTER_NAMESPACE: &str = "cert-manager";
 const OTHER_PROVIDER: &str = "use cloudflare, rfc2136 or http01, or replace the issuer by a resolver of its name \
-    with a hook: `skep proxy set certificatesresolvers.NAME.acme.dnschallenge.hook=…`";
+    with a hook: `skep settings set proxy.certificatesresolvers.NAME.acme.dnschallenge.hook=…`";
 
 const SOLVER_FIELDS: Fields = &[
     ("selector.dnsNames selector.dnsZones selector.matchLabels", Use::Done),

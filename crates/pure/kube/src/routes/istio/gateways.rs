@@ -19,7 +19,7 @@ use crate::routes::public::is_public;
 use crate::routes::values::{Field, is_dns_name};
 use crate::write::Write;
 
-const TLS_OPTIONS: &str = "name a Secret in credentialName, and use `skep proxy set tls.options.default…`";
+const TLS_OPTIONS: &str = "name a Secret in credentialName, and use `skep settings set proxy.tls.options.default…`";
 
 const TLS: Fields = &[
     ("credentialName httpsRedirect", Use::Done),
