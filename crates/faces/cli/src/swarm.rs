@@ -18,7 +18,7 @@ pub enum SwarmCommand {
     /// Manage join tokens that expire or have limited uses
     #[command(subcommand)]
     JoinToken(JoinTokenCommand),
-    /// The same as `skep backup state export`
+    /// The same as `skep backup state export`, but a context counts only if --context names it
     #[command(hide = true)]
     Backup(ExportArgs),
     /// The same as `skep backup state import`
@@ -62,7 +62,7 @@ pub(crate) async fn run(daemon: Daemon, command: SwarmCommand) -> anyhow::Result
     match command {
         SwarmCommand::JoinToken(command) => join_token(&Api::of(&daemon)?, command).await,
         SwarmCommand::Upgrade(upgrade) => Box::pin(upgrade.run(Api::of(&daemon)?)).await,
-        SwarmCommand::Backup(arguments) => swarm_backup::run(daemon, BackupCommand::Export(arguments)).await,
+        SwarmCommand::Backup(arguments) => swarm_backup::run(daemon, BackupCommand::Backup(arguments)).await,
         SwarmCommand::Restore(arguments) => swarm_backup::run(daemon, BackupCommand::Import(arguments)).await,
     }
 }

@@ -33,10 +33,11 @@ pub enum BackupCommand {
     /// The backup has the services, secrets, configs, networks, nodes, join tokens and the root certificate with its
     /// key, as of one moment. It includes every write that was acknowledged before. The file is encrypted with the
     /// passphrase, or without one with the unlock key if managers are locked (docker swarm update --autolock).
-    /// Otherwise everyone who has the file can read it. Any manager can make a backup. A context counts only if
-    /// --context names it.
-    #[command(alias = "backup")]
+    /// Otherwise everyone who has the file can read it. Any manager can make a backup.
     Export(ExportArgs),
+    /// The same as export, but a context counts only if --context names it
+    #[command(hide = true)]
+    Backup(ExportArgs),
     /// Make this host the only manager of the swarm in a backup
     ///
     /// The host must be outside a swarm or, with --give-up swarm, its only manager. A file that is truncated,
@@ -153,10 +154,13 @@ const PROGRESS_STEP_BYTES: u64 = 8 * 1024 * 1024;
 
 pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::Result<()> {
     // Scripts from the first release mean this host, and a restore must never reach another swarm by accident.
-    daemon.context.get_or_insert_with(|| "default".to_owned());
+    if !matches!(command, BackupCommand::Export(_)) {
+        daemon.context.get_or_insert_with(|| "default".to_owned());
+    }
     let api = &Api::of(&daemon)?;
     match command {
-        BackupCommand::Export(ExportArgs { file, passphrase_file }) => {
+        BackupCommand::Export(ExportArgs { file, passphrase_file })
+        | BackupCommand::Backup(ExportArgs { file, passphrase_file }) => {
             backup(&file, api, &SealArgs { passphrase_file, unlock_key_file: None }).await
         }
         BackupCommand::Import(mut arguments) => {
