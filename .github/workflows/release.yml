@@ -1,4 +1,5 @@
-# Makes a draft of a release for each tag, if its package passes all tiers. docs/howto/releasing.md has the other steps.
+# Makes a draft of a release for each tag, if its package passes all tiers.
+# docs/contributing/releasing.md has the other steps.
 name: release
 on:
   push:

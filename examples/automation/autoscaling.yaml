@@ -1,4 +1,4 @@
-# Sleeps while nobody asks, and grows with its requests. See docs/howto/autoscaling.md.
+# Sleeps while nobody asks, and grows with its requests. See docs/reference/automation.md.
 services:
   web:
     image: skep/whoami

@@ -1,4 +1,4 @@
-# A new version first gets a tenth of the requests for ten minutes. See docs/howto/canaries.md.
+# A new version first gets a tenth of the requests for ten minutes. See docs/reference/automation.md.
 services:
   web:
     image: skep/whoami

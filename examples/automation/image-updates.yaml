@@ -1,4 +1,4 @@
-# Takes each release of version 1 at night, three days after it came. See docs/howto/image-updates.md.
+# Takes each release of version 1 at night, three days after it came. See docs/reference/images.md.
 services:
   app:
     image: registry.example.com/app:1.4.0

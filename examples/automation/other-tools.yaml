@@ -1,4 +1,4 @@
-# Labels of docker-volume-backup and Ofelia. See docs/howto/other-tools.md.
+# Labels of docker-volume-backup and Ofelia. See docs/reference/other-tools.md.
 services:
   db:
     image: busybox

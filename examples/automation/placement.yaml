@@ -1,4 +1,4 @@
-# For three nodes. See docs/howto/placement.md.
+# For three nodes. See docs/reference/automation.md.
 services:
   web:
     image: skep/whoami

@@ -1,4 +1,4 @@
-# Writes a report every night. See docs/howto/schedules.md.
+# Writes a report every night. See docs/reference/automation.md.
 services:
   report:
     image: busybox

@@ -1,4 +1,4 @@
-# Three PostgreSQL servers on three nodes. docs/howto/replicating-postgresql.md says how to run them.
+# Three PostgreSQL servers on three nodes. docs/reference/databases.md says how to run them.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: db}

@@ -1,4 +1,4 @@
-# A web server with an init container, a sidecar and a readiness probe. See docs/howto/pods.md.
+# A web server with an init container, a sidecar and a readiness probe. See docs/reference/tasks.md.
 #
 #   docker stack deploy -c sidecar.yaml app      or:      skep deploy -f sidecar.yaml -p app
 version: "3.8"

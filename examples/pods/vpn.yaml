@@ -1,4 +1,4 @@
-# An application in the network of a VPN client, for which busybox stands in. See docs/howto/pods.md.
+# An application in the network of a VPN client, for which busybox stands in. See docs/reference/tasks.md.
 #
 #   skep deploy -f vpn.yaml -p app
 services:

@@ -1,4 +1,5 @@
-//! `cargo xtask book`: the manual as a site with search. The contents follow docs/README.md, so there is one index.
+//! `cargo xtask book`: the manual as a site with search. The contents follow the two indexes, docs/README.md and
+//! docs/contributing/README.md.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,6 +10,7 @@ use anyhow::{Context, ensure};
 /// mdBook's default would rename each README.md, and break the links to it.
 const SETTINGS: &str = "[book]\ntitle = 'skep'\n[build]\ncreate-missing = false\nuse-default-preprocessors = false\n\
                         [output.html]\nno-section-label = true\nfold.enable = true\n";
+const DECISIONS: &str = "docs/contributing/adr/";
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let metadata = cargo_metadata::MetadataCommand::new().no_deps().exec()?;
@@ -26,31 +28,32 @@ pub(crate) fn run() -> anyhow::Result<()> {
         let text = fs::read_to_string(source.join(page)).with_context(|| format!("cannot read {page}"))?;
         anyhow::Ok(format!("[{}]({page})\n", text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(page)))
     };
-    let records = BTreeSet::from_iter(
-        source.join("docs/adr").read_dir()?.flatten().map(|file| format!("docs/adr/{}", file.file_name().display())),
-    );
+    let files = source.join(DECISIONS).read_dir()?.flatten();
+    let records = BTreeSet::from_iter(files.map(|file| format!("{DECISIONS}{}", file.file_name().display())));
     let records = records.iter().map(|page| link(page)).collect::<anyhow::Result<Vec<_>>>()?;
-    fs::write(
-        source.join("docs/adr/index.md"),
-        format!("# Decisions\n\n- {}", records.join("- ").replace("docs/adr/", "")),
-    )?;
+    let list = format!("# Decisions\n\n- {}", records.join("- ").replace(DECISIONS, ""));
+    fs::write(source.join(DECISIONS).join("index.md"), list)?;
 
     let mut summary = link("README.md")? + &link("docs/README.md")?;
-    let mut listed = BTreeSet::new();
-    for line in fs::read_to_string(root.join("docs/README.md"))?.lines() {
-        let subject = line.split('|').nth(1).filter(|_| line.contains("]("));
-        if let Some((_, part)) = line.split_once("## ") {
-            summary += &format!("\n# {part}\n\n");
-        } else if let Some(subject) = subject {
-            summary += &format!("- [{}]()\n", subject.trim());
-        }
-        for target in line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
-            let page = format!("docs/{target}").replace("docs/../", "").replace("adr/", "adr/index.md");
-            if listed.insert(page.clone()) {
-                summary += &format!("{}{}", if subject.is_some() { "  - " } else { "" }, link(&page)?);
+    let mut listed = BTreeSet::from(["README.md".to_owned(), "docs/README.md".to_owned()]);
+    for folder in ["docs", "docs/contributing"] {
+        for line in fs::read_to_string(root.join(folder).join("README.md"))?.lines() {
+            let subject = line.split('|').nth(1).filter(|cell| line.contains("](") && !cell.contains("]("));
+            if let Some((_, part)) = line.split_once("## ") {
+                summary += &format!("\n# {part}\n\n");
+            } else if let Some(subject) = subject {
+                summary += &format!("- [{}]()\n", subject.trim());
             }
-            if target == "adr/" {
-                summary += &format!("    - {}", records.join("    - "));
+            for target in line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
+                let path = format!("{folder}/{target}").replace("contributing/../", "").replace("docs/../", "");
+                let page = if path == DECISIONS { format!("{path}index.md") } else { path.clone() };
+                if !listed.insert(page.clone()) {
+                    continue;
+                }
+                summary += &format!("{}{}", if subject.is_some() { "  - " } else { "" }, link(&page)?);
+                if path == DECISIONS {
+                    summary += &format!("    - {}", records.join("    - "));
+                }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Writes docs/conformance.md from the statements in the end-to-end tests, grouped by command.
+//! Writes docs/contributing/conformance.md from the statements in the end-to-end tests, grouped by command.
 //!
 //! A statement is a comment beside the assertion that proves it: `// conformance: works | docker run --rm | note`.
 //! Instead of `works` it may say `differs`, with the difference as the note, or `absent`, with the error that is
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 
 const FOLDER: &str = "crates/dev/e2e/tests";
-const FILE: &str = "docs/conformance.md";
+const FILE: &str = "docs/contributing/conformance.md";
 
 /// The page's sections, and the beginnings of the statements in each. The first match counts.
 const SECTIONS: &[(&str, &[&str])] = &[

@@ -27,7 +27,7 @@ enum Command {
     Bench(Box<bench::Options>),
     /// Build the manual as a site with search
     Book,
-    /// Write docs/conformance.md from the statements in the end-to-end tests
+    /// Write docs/contributing/conformance.md from the statements in the end-to-end tests
     Conformance {
         /// Fail instead of writing if the file is out of date
         #[arg(long)]

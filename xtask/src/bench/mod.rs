@@ -80,7 +80,7 @@ enum Part {
     Logs,
     /// Move, backup and restore of a volume under a writer, beside rsync and restic; skep only, needs both
     Volumes,
-    /// kubectl on one host, beside a real Kubernetes; docs/kubernetes/performance.md lists what the peer needs
+    /// kubectl on one host, beside a real Kubernetes; docs/performance.md lists what the peer needs
     Kubernetes,
     /// Labs of many hosts: their start, and the cost of a published task to all of them; skep only
     Hosts,

@@ -6,7 +6,7 @@
 //! mesh return, too.)
 //!
 //! A test states what it proves in comments of the form `// conformance: works | docker run --rm | note`. From these
-//! `cargo xtask conformance` makes docs/conformance.md.
+//! `cargo xtask conformance` makes docs/contributing/conformance.md.
 
 pub mod api;
 pub mod build;

@@ -108,7 +108,8 @@ fn a_worker_behind_a_router_is_told_what_to_set_and_then_takes_part_in_everythin
     let tunnel_sockets = "skep lab exec --name $LAB node1 -- ss -Huan | grep -c :4790 || true";
     assert_eq!(shell.sh(tunnel_sockets).ok(), "0");
 
-    let manual = include_str!("../../../../docs/howto/hosts-anywhere.md").split("```").nth(1).unwrap();
+    let page = include_str!("../../../../docs/reference/networking.md");
+    let manual = page.split("```").find(|block| block.starts_with("sh\nskep settings set network.anywhere")).unwrap();
     shell.sh(&format!("MANAGER=$NODE1 WORKER=$HOST4{}", manual.trim_start_matches("sh"))).ok();
     await_paths(&shell, &[(1, 2, "direct"), (1, 3, "direct"), (2, 4, "direct"), (3, 4, "private")]);
     assert_mesh_works(&shell, 2);

@@ -9,7 +9,7 @@ use skep_e2e::{LATER, Lab, eventually};
 
 /// Returns the manual's example that has this text.
 fn example(text: &str) -> &'static str {
-    let manual = include_str!("../../../../docs/howto/host-upkeep.md");
+    let manual = include_str!("../../../../docs/reference/hosts.md");
     let mut examples = manual.split("```").filter_map(|block| block.strip_prefix("sh\n"));
     examples.find(|example| example.contains(text)).expect("the manual has the example")
 }
@@ -79,7 +79,7 @@ fn an_upgrade_under_load_restarts_no_task_and_can_be_repeated() {
     eventually(LATER, "all hosts answer", || ports.iter().cycle().take(48).all(|port| load::get(*port).is_ok()));
     let load = Load::start(2, Duration::from_millis(50), &ports, load::get);
 
-    let upgraded = shell.sh(example("swarm upgrade"));
+    let upgraded = shell.sh(example("skep upgrade"));
     let order = Vec::from_iter(upgraded.stderr.lines().filter_map(|line| Some(line.split_once(": installing")?.0)));
     assert!(upgraded.code == 0 && order.len() == 3 && order[0] == "node3", "{upgraded:#?}");
     assert_eq!(upgraded.stdout.matches("checked").count(), 3, "the dry run installs nothing");

@@ -2,7 +2,7 @@
 //!
 //! Must not know containers, swarms or schedules. Read first: `job.rs`, which has the requests and their results. A job
 //! blocks, starts threads and can take long, so the daemon starts a [`Child`], whose main function is [`run`].
-//! docs/adr/0029 says which parts are rustic_core's.
+//! docs/contributing/adr/0029 says which parts are rustic_core's.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The contents of a client's files, kept between deploys so that only new ones are sent (docs/adr/0048).
+//! The contents of a client's files, kept between deploys so that only new ones are sent (docs/contributing/adr/0048).
 //!
 //! A store is an entry of the build cache, with one file for each content, named by its SHA-256. This host computes the
 //! digests. The cache may drop a store at any time, so a client must be ready to send everything.

@@ -12,7 +12,7 @@
 //! the flags of `chattr`. A mount below the root fails the round, on either side, and is never entered.
 //!
 //! Knows nothing of volumes, containers or swarms, and neither authenticates nor encrypts. Read first: `protocol`, then
-//! `source` and `target`. docs/adr/0028 has the reasons.
+//! `source` and `target`. docs/contributing/adr/0028 has the reasons.
 
 mod content;
 mod error;

@@ -2,7 +2,7 @@
 //!
 //! These types have Docker's own JSON names (Engine API `ContainerConfig` and `HostConfig`), because the API takes
 //! them, the engine stores them beside the container, and `docker inspect` returns them: three copies of eighty fields
-//! would only drift apart (docs/adr/0003). Null and absent mean the default, as in Go.
+//! would only drift apart (docs/contributing/adr/0003). Null and absent mean the default, as in Go.
 
 use std::collections::BTreeMap;
 

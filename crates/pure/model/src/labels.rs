@@ -83,7 +83,7 @@ pub const ALL: &[Label] = &[
         "skep.http",
         Object::Service,
         "`[http:// or https://]host[/prefix]`, separated by commas",
-        "Names under which [the proxy](../howto/https-and-routing.md) serves the service. Certificates come from the \
+        "Names under which [the proxy](proxy.md) serves the service. Certificates come from the \
          resolver `default`",
     ),
     by_user(
@@ -162,15 +162,15 @@ pub const ALL: &[Label] = &[
         "skep.network.allow-from",
         Object::Service,
         "`*` (default), `none`, or services such as `web,api`",
-        "Services whose tasks [may connect](../howto/steering-connections.md) to this one's. Published ports stay open \
-         to everybody",
+        "Services whose tasks [may connect](networking.md#steering-connections) to this one's. Published ports stay \
+         open to everybody",
     ),
     by_user(
         "skep.failover-delay",
         Object::Service,
         "`0s`, or 10 s to 24 h",
         "Time for which a task's node must be down [before the task is \
-         replaced](../life-of-a-task.md#when-a-host-is-away). Not for global services",
+         replaced](tasks.md#when-a-host-is-away). Not for global services",
     ),
     by_user(
         "skep.stop-after",
@@ -183,7 +183,7 @@ pub const ALL: &[Label] = &[
         "skep.volume.scope",
         Object::Service,
         "`swarm` (default), `node`",
-        "With `node`, the service's volumes have no [home](../howto/running-a-database.md): a task may start on any \
+        "With `node`, the service's volumes have no [home](volumes.md#homes): a task may start on any \
          node, and uses that node's copy, as with Docker",
     ),
     by_user(
@@ -191,7 +191,7 @@ pub const ALL: &[Label] = &[
         Object::Container,
         "volumes and absolute paths, separated by commas",
         "A plain container may mount these [although a service writes to \
-         them](../howto/containers-beside-services.md), or their home is another node",
+         them](volumes.md#plain-containers), or their home is another node",
     ),
     by_user(
         "skep.volume.leave",
@@ -204,7 +204,7 @@ pub const ALL: &[Label] = &[
         Object::Service,
         "`apart`, `together`",
         "With `together`, a volume that all replicas use has a home, so they run on one node and share its files. \
-         It also allows [a second writer](../howto/volumes.md#several-replicas-with-one-volume)",
+         It also allows [a second writer](volumes.md#several-replicas-with-one-volume)",
     ),
     by_user(
         "skep.volume.folders",
@@ -216,7 +216,7 @@ pub const ALL: &[Label] = &[
         "skep.backup",
         Object::Service,
         "a schedule such as `30 2 * * *`, `@daily` or `@every 6h`; or `off`. Default: the target's",
-        "Times at which the service's volumes are [backed up](../howto/backing-up-volumes.md)",
+        "Times at which the service's volumes are [backed up](backups.md)",
     ),
     by_user(
         "skep.backup.keep",
@@ -253,7 +253,7 @@ pub const ALL: &[Label] = &[
         "skep.volume.copies",
         Object::Service,
         "`2`, or `1` (default)",
-        "Experimental: [every write is on two hosts](../howto/replicating-a-volume.md). It holds until you set `1`",
+        "Experimental: [every write is on two hosts](standbys.md#replicated-volumes). It holds until you set `1`",
     ),
     by_user(
         "skep.volume.min-copies",
@@ -277,7 +277,7 @@ pub const ALL: &[Label] = &[
         "skep.volume.standby",
         Object::Service,
         "1 s to 24 h, or `off` (default)",
-        "Time between the updates of [a standby](../howto/keeping-a-standby.md) of the service's volumes",
+        "Time between the updates of [a standby](standbys.md) of the service's volumes",
     ),
     by_user(
         "skep.volume.standby.promote",
@@ -295,7 +295,7 @@ pub const ALL: &[Label] = &[
         "skep.cron",
         Object::Service,
         "a schedule such as `30 2 * * *`, `@daily` or `@every 6h`; or `off`",
-        "Times at which the service [runs as a job](../howto/schedules.md). With `off` it runs only on request",
+        "Times at which the service [runs as a job](automation.md#schedules). With `off` it runs only on request",
     ),
     by_user(
         "skep.cron.zone",
@@ -331,7 +331,7 @@ pub const ALL: &[Label] = &[
         "skep.scale",
         Object::Service,
         "`MIN..MAX`, such as `2..10`",
-        "Bounds between which the number of tasks [follows the load](../howto/autoscaling.md)",
+        "Bounds between which the number of tasks [follows the load](automation.md#autoscaling)",
     ),
     by_user("skep.scale.cpu", Object::Service, "a number such as `0.5`", "Target of cores for each task"),
     by_user("skep.scale.memory", Object::Service, "a size such as `512M`", "Target of memory for each task"),
@@ -363,7 +363,7 @@ pub const ALL: &[Label] = &[
         "skep.rebalance",
         Object::Service,
         "1 s to 24 h",
-        "Time for which a node must have been ready before [tasks move to it](../howto/placement.md)",
+        "Time for which a node must have been ready before [tasks move to it](automation.md#placement)",
     ),
     by_user(
         "skep.place.with",
@@ -387,7 +387,7 @@ pub const ALL: &[Label] = &[
         "skep.image.update",
         Object::Service,
         "a schedule such as `@daily`",
-        "Times at which the leader [looks for a newer image](../howto/image-updates.md), and installs it",
+        "Times at which the leader [looks for a newer image](images.md#automatic-updates), and installs it",
     ),
     by_user(
         "skep.image.min-age",
@@ -411,13 +411,13 @@ pub const ALL: &[Label] = &[
         "skep.canary",
         Object::Service,
         "a share and a time, such as `10%,10m`",
-        "An update first [tries the new version](../howto/canaries.md) on this share of the requests",
+        "An update first [tries the new version](automation.md#canaries) on this share of the requests",
     ),
     by_user(
         "skep.sidecars",
         Object::Service,
         "services such as `vpn:required,logs`",
-        "Services whose containers run [in each task](../howto/pods.md), from before the main one until after it",
+        "Services whose containers run [in each task](tasks.md#pods), from before the main one until after it",
     ),
     by_user(
         "skep.init",
@@ -453,7 +453,7 @@ pub const ALL: &[Label] = &[
         "skep.userns",
         Object::Service,
         "`true`, `false` (default)",
-        "The tasks run in a [user namespace](../howto/confining-containers.md), so their root is nobody on the host",
+        "The tasks run in a [user namespace](access.md#user-namespaces), so their root is nobody on the host",
     ),
     by_user(
         "skep.devices",
@@ -469,24 +469,9 @@ pub const ALL: &[Label] = &[
     ),
     by_user("skep.probe.readiness", Object::Service, PROBE, "Test that must pass for the task to get new connections"),
     by_user("skep.probe.liveness", Object::Service, PROBE, "Test whose failure restarts the container"),
-    by_user(
-        "skep.probe.startup.timing",
-        Object::Service,
-        TIMING,
-        "[Timing](../howto/probes-and-hooks.md) of the startup probe",
-    ),
-    by_user(
-        "skep.probe.readiness.timing",
-        Object::Service,
-        TIMING,
-        "[Timing](../howto/probes-and-hooks.md) of the readiness probe",
-    ),
-    by_user(
-        "skep.probe.liveness.timing",
-        Object::Service,
-        TIMING,
-        "[Timing](../howto/probes-and-hooks.md) of the liveness probe",
-    ),
+    by_user("skep.probe.startup.timing", Object::Service, TIMING, "[Timing](tasks.md#probes) of the startup probe"),
+    by_user("skep.probe.readiness.timing", Object::Service, TIMING, "[Timing](tasks.md#probes) of the readiness probe"),
+    by_user("skep.probe.liveness.timing", Object::Service, TIMING, "[Timing](tasks.md#probes) of the liveness probe"),
     by_user("skep.hook.post-start", Object::Service, COMMAND, "Command in the container after each start"),
     by_user("skep.hook.pre-stop", Object::Service, COMMAND, "Command in the container before its stop signal"),
     by_user(
@@ -499,23 +484,23 @@ pub const ALL: &[Label] = &[
         "skep.stands-in",
         Object::Node,
         "constraints such as `node.hostname==db1`, separated by commas",
-        "Constraints that count as met, because the node [stands in for lost hosts](../howto/recovering-a-swarm.md)",
+        "Constraints that count as met, because the node [stands in for lost hosts](backups.md)",
     ),
     by_user(
         "skep.builder",
         Object::Node,
         "`true`, `false`",
-        "The node [builds for stacks](../howto/small-servers.md#which-node-builds), and others trust its [image names and \
-         build steps](../howto/images-without-a-registry.md)",
+        "The node [builds for stacks](hosts.md#small-servers), and others trust its [image names and \
+         build steps](images.md#which-image-a-name-means)",
     ),
     by_user(
         "skep.proxy",
         Object::Secret,
         "`certificate`, `default-certificate`, `file`",
-        "Gives the secret to [the proxy](../howto/https-and-routing.md): a key with its chain, the same for unknown \
+        "Gives the secret to [the proxy](proxy.md): a key with its chain, the same for unknown \
          names too, or a file that an option names",
     ),
-    by_skep("skep.disk", Object::Engine, "`nearly-full`", "The node [gets no new tasks](../howto/disk-space.md)"),
+    by_skep("skep.disk", Object::Engine, "`nearly-full`", "The node [gets no new tasks](hosts.md#disk-space)"),
     by_skep("skep.kernel.*", Object::Engine, "`missing`", "The node's kernel lacks this feature"),
     by_user("skep.volume.scope", Object::Volume, "`swarm` (default), `node`", AS_ON_A_SERVICE),
     by_user("skep.backup", Object::Volume, "as on a service", AS_ON_A_SERVICE),
@@ -555,14 +540,14 @@ pub const ALL: &[Label] = &[
         "skep.confined",
         Object::Volume,
         "any",
-        "[An operator](../howto/access.md) added the mount that made the volume. Such a mount takes only a plain volume \
+        "[An operator](access.md) added the mount that made the volume. Such a mount takes only a plain volume \
          of its own stack",
     ),
     by_skep(
         "skep.proxy.subject",
         Object::Secret,
         "a name or a path",
-        "Path of Traefik's file that a secret stands for. In state format 1 also the name that a hidden secret is for",
+        "Path of Traefik's file that a secret stands for",
     ),
     by_skep(
         "skep.proxy.hosts",

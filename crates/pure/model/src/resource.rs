@@ -1,7 +1,7 @@
 //! Resources: skep's own kinds of replicated state, which share one table (ADR 0024).
 //!
 //! A resource has a name, a *spec* (what was asked for), a *status* (what its reconciler has achieved), and may have an
-//! owner. [`Body`] lists all kinds. How to add one: `docs/howto/adding-a-kind.md`.
+//! owner. [`Body`] lists all kinds. How to add one: `docs/contributing/adding-a-kind.md`.
 
 pub mod kinds;
 

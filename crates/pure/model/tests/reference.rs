@@ -23,6 +23,8 @@ const NOT_LABELS: &[&str] = &[
     "skep.service",
     "skep.stack",
 ];
+/// Labels that only state format 1 has. docs/reference/upgrading.md lists them in place of the page of labels.
+const ONLY_IN_FORMAT_1: &[&str] = &["skep.proxy.detail", "skep.proxy.issuer", "skep.proxy.retry-after", "skep.proxy.*"];
 /// The tables of a page follow this line.
 const MARK: &str = "<!-- The rest is made from the code: UPDATE_DOCS=1 cargo nextest run -p skep-model page -->\n";
 
@@ -46,7 +48,8 @@ fn the_page_of_labels_is_up_to_date() {
     let mut tables = String::new();
     for (title, set_by_user) in [("Labels that you set", true), ("Labels that skep sets", false)] {
         writeln!(tables, "\n## {title}\n\n| label | on | value | meaning |\n|---|---|---|---|").unwrap();
-        for label in labels::ALL.iter().filter(|label| label.set_by_user == set_by_user) {
+        let current = labels::ALL.iter().filter(|label| !ONLY_IN_FORMAT_1.contains(&label.key));
+        for label in current.filter(|label| label.set_by_user == set_by_user) {
             writeln!(tables, "| `{}` | {} | {} | {} |", label.key, label.on.noun(), label.value, label.meaning)
                 .unwrap();
         }

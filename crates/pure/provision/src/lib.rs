@@ -1,7 +1,8 @@
 //! The decisions of `skep setup` and `skep takeover`, which work on hosts that skep does not run on yet.
 //!
 //! The client (`cli/src/provision/`) starts `skep provision` (`skep/src/provision/`) on each host by SSH, and sends it
-//! the requests of [`protocol`]. Must not know how either reaches a host or a file. docs/adr/0049 has the reasons.
+//! the requests of [`protocol`]. Must not know how either reaches a host or a file.
+//! docs/contributing/adr/0049 has the reasons.
 //!
 //! Read first: [`host`], then [`setup`] or [`takeover`].
 

@@ -3,7 +3,7 @@
 //! Hosts of one swarm may run different releases. An older one would skip a field that it does not know, and its copy
 //! of the state would lack the field for good. So every addition names the [`Format`] that introduced it (`ADDITIONS`),
 //! every batch and snapshot begins with the format that it needs (`needed`), and nothing newer is written before the
-//! hosts that must read it can ([`may_write`]). How to add a field: `docs/howto/adding-a-field.md`.
+//! hosts that must read it can ([`may_write`]). How to add a field: `docs/contributing/adding-a-field.md`.
 
 mod scan;
 #[cfg(test)]

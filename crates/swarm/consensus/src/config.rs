@@ -117,7 +117,7 @@ pub struct Config {
     /// [`Transport`](crate::Transport) that is as reproducible. Let at most one task wait on one manager's
     /// [`leadership`](crate::Consensus::leadership), because tokio wakes several in an order that cannot be seeded.
     ///
-    /// `docs/adr/0008` says what is simulated and what is not.
+    /// `docs/contributing/adr/0008` says what is simulated and what is not.
     pub simulation_seed: Option<u64>,
 }
 

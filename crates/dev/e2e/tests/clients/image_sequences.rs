@@ -1,7 +1,7 @@
 //! Differential test: generated sequences of commands on images end on skep as on dockerd.
 //!
 //! dockerd's results come from `image_sequences.txt`, or from a real one if `SKEP_IMAGES_PEER` names it.
-//! docs/howto/searching-for-faults.md has the commands.
+//! docs/contributing/searching-for-faults.md has the commands.
 
 use skep_e2e::build::Context;
 use skep_e2e::{Lab, busybox_tar};

@@ -1,14 +1,14 @@
 //! Differential test: skep and dockerd both accept a generated request, or both refuse it with the same status.
 //!
 //! Each variation is sent alone, then in random combinations. dockerd's answers come from `dockerd.txt`, or from a
-//! real one if `SKEP_REQUESTS_PEER` names it. docs/howto/searching-for-faults.md has the commands.
+//! real one if `SKEP_REQUESTS_PEER` names it. docs/contributing/searching-for-faults.md has the commands.
 
 use serde_json::Value;
 use skep_e2e::Lab;
 
 use super::generator::{self, Kind, Random};
 
-/// Parts of dockerd's errors for requests that skep accepts on purpose. `coming-from-docker-swarm.md` lists them.
+/// Parts of dockerd's errors for requests that skep accepts on purpose. `other-tools.md` lists them.
 const ACCEPTED_HERE: &[&str] = &[
     // skep carries them out, as its released builds did.
     "invalid PID mode: private",
@@ -95,7 +95,7 @@ impl Peer {
                 assert_eq!(
                     words[0],
                     fingerprint(request),
-                    "dockerd.txt is outdated: see docs/howto/searching-for-faults.md"
+                    "dockerd.txt is outdated: see docs/contributing/searching-for-faults.md"
                 );
                 let status = words[1].parse().expect("a status");
                 (Expected { status, is_accepted_here: words.len() > 2 }, String::new())

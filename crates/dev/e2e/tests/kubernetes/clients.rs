@@ -65,7 +65,7 @@ fn the_proxy_reaches_only_the_pods_address(cluster: &Cluster) {
 }
 
 fn start_prometheus(cluster: &Cluster) {
-    let manual = include_str!("../../../../../docs/kubernetes/monitoring.md");
+    let manual = include_str!("../../../../../docs/reference/kubernetes.md");
     let examples = Vec::from_iter(manual.split("```").filter_map(|block| block.strip_prefix("yaml")));
     cluster.apply(examples[0]);
     // Debian's build has no discovery for Kubernetes, so this reads the same fields of the nodes.

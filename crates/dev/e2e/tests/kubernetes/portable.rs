@@ -1,6 +1,7 @@
 //! Tests that also pass on a real Kubernetes of one node: `SKEP_E2E_KUBELET=1 ./test portable::`.
 //!
-//! All that is true only of skep stands behind `is_skep`. docs/kubernetes/comparison.md lists the differences.
+//! All that is true only of skep stands behind `is_skep`.
+//! docs/contributing/kubernetes-comparison.md lists the differences.
 
 mod access;
 mod api;

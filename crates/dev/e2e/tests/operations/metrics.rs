@@ -58,7 +58,8 @@ fn prometheus_finds_and_scrapes_every_node_with_a_token() {
         ))
         .ok();
     // The manual's example.
-    let manual = include_str!("../../../../../docs/howto/monitoring.md").split("```").nth(1).unwrap();
+    let page = include_str!("../../../../../docs/reference/monitoring.md");
+    let manual = page.split("```").find(|block| block.starts_with("yaml\nscrape_configs:")).unwrap();
     shell.write(
         "prometheus.yml",
         &manual.replace("yaml", "global: { scrape_interval: 2s }").replace("MANAGER", shell.lab.address(1)),

@@ -1,4 +1,4 @@
-//! The six rules of `docs/howto/running-a-database.md`, over what containers see and commands print. No I/O.
+//! The six rules of `docs/reference/databases.md`, over what containers see and commands print. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`player`] acts it in a [`world`], where every
 //! container reports to the [`witness`], and the [`judge`] holds the reports against the six rules. How to search,
-//! replay and extend: `docs/howto/the-generated-owner.md`.
+//! replay and extend: `docs/contributing/the-generated-owner.md`.
 
 mod actions;
 mod bucket;

@@ -55,7 +55,7 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
     let containers: Vec<_> = (1..=4).map(|node| containers(lab, node)).collect();
     let load = load_on_all_hosts(lab);
 
-    // Workers come first and the leader last, as in docs/howto/upgrading.md.
+    // Workers come first and the leader last, as in docs/reference/upgrading.md.
     let leader = lab.await_leader(1);
     let mut tokens = Vec::new();
     let followers = (1..=3).filter(|node| *node != leader);

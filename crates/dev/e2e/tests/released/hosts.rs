@@ -21,7 +21,8 @@ pub(crate) fn released(commit: &str) -> PathBuf {
     let default = || PathBuf::from(std::env::var_os("HOME").expect("a home folder")).join(".cache/skep/released");
     let folder = std::env::var_os("SKEP_RELEASED_DIR").map_or_else(default, PathBuf::from);
     let path = folder.join(format!("skep-{commit}"));
-    path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}; see docs/howto/adding-a-field.md", path.display()))
+    path.canonicalize()
+        .unwrap_or_else(|error| panic!("{}: {error}; see docs/contributing/adding-a-field.md", path.display()))
 }
 
 pub(crate) fn new_program() -> PathBuf {

@@ -1,4 +1,4 @@
-//! Images and containers that try the ways of published faults in other engines: see docs/reference/advisories.md.
+//! Images and containers that try the ways of published faults in other engines: see docs/contributing/advisories.md.
 //!
 //! Each aims at the folder `outside`, which the test has made on the host, and which must stay as it is.
 

@@ -1,4 +1,4 @@
-//! Sends a daemon the contents of files that it lacks (docs/adr/0048).
+//! Sends a daemon the contents of files that it lacks (docs/contributing/adr/0048).
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -365,7 +365,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         "network-diagnostic-port",
         "network-diagnostic-port",
         Number,
-        Ignored("use `skep network doctor`"),
+        Ignored("use `skep doctor`"),
         "TCP port number of the network diagnostic server",
     )
     .reloadable(),

@@ -1,4 +1,4 @@
-//! Cases in which the loader differs from Docker Compose on purpose. docs/reference/compose-files.md lists them.
+//! Cases in which the loader differs from Docker Compose on purpose. docs/reference/compose.md sums them up.
 
 use serde_json::json;
 

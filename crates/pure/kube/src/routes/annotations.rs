@@ -342,8 +342,7 @@ impl Reader {
             .iter()
             .all(|name| ["@kubernetescrd", "@file", "@swarm"].iter().any(|provider| name.ends_with(provider)))
         {
-            let why =
-                "name a Middleware as NAMESPACE-NAME@kubernetescrd, or one of `skep settings set proxy.…` as NAME@file";
+            let why = "name a Middleware as NAMESPACE-NAME@kubernetescrd, or one of `skep settings` as NAME@file";
             return Err((format!("{TRAEFIK}router.middlewares"), why.to_owned()));
         }
         Ok(names.into_iter().map(RouteFilter::Shared).collect())

@@ -15,7 +15,7 @@ use crate::kind::{Column, Kind, Scope};
 use crate::write::Write;
 use crate::{meta, namespaces};
 
-const NO_PARAMETERS: Use = Use::Refused("configure the proxy with `skep settings set proxy.…`");
+const NO_PARAMETERS: Use = Use::Refused("configure the proxy with `skep settings set`");
 
 const WITH_INGRESS_CLASS: [&str; 3] = ["ingresses", "ingressroutes", "ingressroutetcps"];
 

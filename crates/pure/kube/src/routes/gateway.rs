@@ -44,7 +44,7 @@ impl Kind for Gateways {
             ("spec.tls", Use::Refused("use `skep settings set proxy.tls.options.default…`")),
             ("spec.allowedListeners", Use::Refused("list all listeners in the Gateway")),
             ("spec.defaultScope", Use::Refused("name the Gateway in the parentRefs of its routes")),
-            ("spec.infrastructure", Use::Refused("configure the proxy with `skep settings set proxy.…`")),
+            ("spec.infrastructure", Use::Refused("configure the proxy with `skep settings set`")),
         ]
     }
 

@@ -12,8 +12,8 @@ use crate::registry::{self, KINDS};
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/kubernetes-fields.md");
 const INTRODUCTION: &str = "# Fields of Kubernetes objects
 
-Every field that is not listed here is carried out, within the differences that [Coming from
-Kubernetes](../coming-from-kubernetes.md) names. The rows of Pod also hold for the templates of workloads.
+Every field that is not listed here is carried out, within the differences that [the page on the
+Kubernetes API](kubernetes.md) names. The rows of Pod also hold for the templates of workloads.
 `UPDATE_DOCS=1 cargo test -p skep-kube fields` makes this page from the code.
 ";
 

@@ -129,7 +129,7 @@ impl<'a> Translation<'a> {
         let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
         for key in self.unused.keys() {
             let known = REASONS.iter().find(|(beginning, _)| key.starts_with(beginning));
-            let reason = known.map_or("see docs/howto/other-tools.md", |(_, reason)| reason);
+            let reason = known.map_or("see docs/reference/other-tools.md", |(_, reason)| reason);
             by_reason.entry(reason).or_default().push(key);
         }
         let groups = by_reason.iter().map(|(reason, keys)| format!("{:.300} ({reason})", keys.join(", ")));

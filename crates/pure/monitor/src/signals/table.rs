@@ -98,10 +98,10 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_row() {
-        let manual = include_str!("../../../../../docs/howto/signals.md");
+        let manual = include_str!("../../../../../docs/reference/signals.md");
         for Signal { kind, subject, meaning, when } in SIGNALS {
             let row = format!("| `{kind}` | {} | {when} |", format!("{subject:?} | {meaning:?}").to_lowercase());
-            assert!(manual.contains(&row), "docs/howto/signals.md lacks this row:\n{row}");
+            assert!(manual.contains(&row), "docs/reference/signals.md lacks this row:\n{row}");
         }
     }
 }

@@ -137,7 +137,7 @@ fn every_field_and_value_that_is_written_names_its_format() {
     assert!(
         differences.is_empty(),
         "schema.txt differs from the code. Lines of a released format must not change; see \
-         docs/howto/adding-a-field.md:\n{}",
+         docs/contributing/adding-a-field.md:\n{}",
         differences.join("\n")
     );
     assert!(ADDITIONS.iter().all(|(_, needs)| needs.managers <= Format::NEWEST), "Format::NEWEST is too old");
