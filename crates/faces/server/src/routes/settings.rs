@@ -32,6 +32,7 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<Setting>>> {
     let rows = settings::ALL.iter().map(|setting| Setting {
         key: setting.key.to_owned(),
         value: values.shown(setting).to_string(),
+        default: setting.default.to_owned(),
         description: setting.help.to_owned(),
     });
     Ok(Json(rows.collect()))
