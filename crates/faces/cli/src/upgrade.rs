@@ -67,11 +67,6 @@ fn is_too_old(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(skep_client::Error::UnknownRequest(_)))
 }
 
-/// The API has Raft's word for a manager that is not the leader.
-pub(crate) fn role(node: &UpgradeHost) -> &str {
-    if node.role == "follower" { "manager" } else { &node.role }
-}
-
 fn report(node: &UpgradeHost, text: &str) {
     consent::explain(&[format!("{}: {text}", node.hostname)]);
 }
@@ -116,7 +111,8 @@ impl Upgrade {
             Upload::open(path, self.sha256.as_deref()).with_context(|| format!("cannot use {}", path.display()))?;
         let plan = self.plan_if_well(api).await.context("nothing was changed")?;
         let mut hosts = Self::survey(api, &plan, nodes).await.context("nothing was changed")?;
-        let order = Vec::from_iter(hosts.iter().map(|host| format!("{} ({})", host.node.hostname, role(&host.node))));
+        let order =
+            Vec::from_iter(hosts.iter().map(|host| format!("{} ({})", host.node.hostname, host.node.shown_role())));
         consent::explain(&[
             format!("{} has the SHA-256 {}.", path.display(), file.digest),
             format!("An upgrade restarts the daemons, but no container, in this order: {}.", order.join(", ")),

@@ -57,6 +57,13 @@ pub struct UpgradeHost {
     pub version: String,
 }
 
+impl UpgradeHost {
+    /// Returns the role in Docker's word, where the API has that of Raft.
+    pub fn shown_role(&self) -> &str {
+        if self.role == "follower" { "manager" } else { &self.role }
+    }
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RunningProgram {

@@ -198,7 +198,7 @@ async fn describe(api: &Api, servers: &[Server]) -> anyhow::Result<Vec<String>> 
         let waiting = || services.iter().filter(|service| ids.contains(&&service.id));
         let names = Vec::from_iter(waiting().map(|service| service.spec.name.as_str())).join(", ");
         let away = if names.is_empty() { names } else { format!(": {names} will be away until it is back") };
-        lines.push(format!("  {} ({}){away}", node.hostname, crate::upgrade::role(node)));
+        lines.push(format!("  {} ({}){away}", node.hostname, node.shown_role()));
         lines.extend(waiting().filter(|service| service.spec.labels.contains_key(PROMOTE_LABEL)).map(|service| {
             format!(
                 "    EXCEPT: {} has the label {PROMOTE_LABEL}, so its standby may take over without the last writes. \
