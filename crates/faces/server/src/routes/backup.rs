@@ -1,5 +1,5 @@
-//! Backup and restore of a swarm's whole state, for `skep backup state export` and `restore`. Docker has no such command, so
-//! the paths begin with `/skep`.
+//! Backup and restore of a swarm's whole state, for `skep backup state`. Docker has no such command, so the
+//! paths begin with `/skep`.
 
 use std::convert::Infallible;
 
