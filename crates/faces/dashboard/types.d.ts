@@ -13,6 +13,7 @@ type Rates = Record<"Requests" | "Errors" | "Refused" | "Seconds" | "Slow", numb
 type TrafficRow = { id: string; Service: string; Route: string; Recent: Rates };
 type TimelineEntry = Record<"ID" | "Time" | "Kind" | "Subject" | "Text", string> & { Tone: Tone; Lines: string[] };
 type AlertRow = Record<"ID" | "Message" | "Page" | "SilencedUntil", string>;
+type SettingRow = Record<"Key" | "Value" | "Default" | "Description", string>;
 type SilenceRow = Record<"Subject" | "Until", string>;
 type PathRow = { Peer: string; Kind: string; Via: string; RoundTripMs: number };
 
@@ -165,7 +166,7 @@ type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency" | 
 };
 type SnapshotFile = Record<"Path" | "Kind" | "Modified", string> & { Bytes: number };
 type DataRow = Record<
-  "Name" | "Kind" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
+  "Name" | "Kind" | "Stack" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
   string
 >;
 type BackupStatus = { Rehearsal: boolean; Data: DataRow[]; Notes: string[] };

@@ -33,7 +33,7 @@ test("buttons follow the role at once, and a new password ends the session", asy
   await open("Stacks");
   await follow("shop");
   await sees("shop_data", ".member");
-  assert.equal(await page.getByText(/^(Edit|Git|Remove)$/).count(), 0);
+  assert.equal(await page.getByText(/^(More|Variables|Run a command|Remove)$/).count(), 0);
   await open("Services");
   sh("skep account update bob --role operator:shop");
   await press("Scale shop_web");

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { page, sh, signIn } from "./browser.js";
-import { CREATE, confirm, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
+import { CREATE, confirm, follow, look, MARKUP, open, press, pressInMenu, sees, soon, test } from "./harness.js";
 
 await signIn();
 
@@ -39,7 +39,7 @@ test("a service is edited, with the difference shown first, and rolled back", as
   assert.equal(spec("shop_web"), web.replace("=red", "=blue"));
   await follow("Tasks");
   await look("service");
-  await press("Roll back shop_web");
+  await pressInMenu("Roll back shop_web");
   await sees("COLOUR=red", "ins");
   await confirm();
   assert.equal(spec("shop_web"), web);
@@ -105,7 +105,7 @@ test("the files of a worker's volume are listed, uploaded and downloaded", async
   await open("Volumes");
   await sees(/shop_datanode2ready.*shop_db/, "tr");
   await follow("shop_data");
-  await press("Forget shop_data");
+  await pressInMenu("Forget shop_data");
   await sees("the task shop_db.1 uses it", "dialog");
   await look("volume");
   await press("Cancel");
@@ -172,7 +172,7 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await press("Close");
   await soon("docker exec notes.1 sh -c 'echo saved >/data/note' && echo written", "written");
   await open("Volumes");
-  await sees(/notes.*never.*old/, "tr");
+  await sees(/notes.*never.*node\d, .* ago/, "tr");
   await follow("notes");
   await press("Back up notes");
   await confirm();
@@ -194,7 +194,14 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await open("Backups");
   await sees(/notesvolumeprotected@yearly/, "tr");
   await sees(/restorenotesdone/, "tr");
+  await sees(/notes.*@yearly\d+ \w+ ago/, "tr");
   await look("backups");
+  await open("Stacks");
+  await follow("shop");
+  await sees("shop_data", "[aria-label=Data]");
+  sh("skep backup now shop_data");
+  await sees(/Backed upshop_dataLast backup \d+ \w+ ago/, "[aria-label=Data].good");
+  await open("Backups");
   // The target is in use until the test restore of the swarm's state has ended.
   await soon("skep backup target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
   await press("Remove the target");
@@ -205,9 +212,11 @@ test("a target is set, and a volume is backed up to it and restored", async () =
 test("a stack is stopped and started", async () => {
   await open("Stacks");
   await follow("shop");
-  await press("Stop shop");
+  await pressInMenu("Stop shop");
   await confirm();
   await soon("skep stack ls --format '{{.State}}.'", "stopped.");
+  await sees("Stopped", "[aria-label=Status]");
+  await sees("Start", ".main-action");
   await look("stopped-stack");
   await press("Start shop");
   await confirm();

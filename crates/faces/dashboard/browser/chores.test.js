@@ -40,7 +40,7 @@ test("a form changes one variable, and a secret one is never shown", async () =>
 });
 
 test("a one-off command shows its output and its end", async () => {
-  await follow("Command");
+  await follow("Services");
   await page.getByLabel("Command").fill("echo colour $COLOUR; exit 7");
   await press("Run");
   await sees(/colour red.*ended with 7/s);
@@ -67,6 +67,7 @@ test("a domain is checked, outlives a redeploy, and is in the lists", async () =
 
 test("previews are switched on, listed and removed", async () => {
   await follow("blog");
+  await follow("Deploy");
   await follow("Previews");
   await press("Enable previews");
   await look("preview-form");

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { page, sh, signIn } from "./browser.js";
-import { confirm, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
+import { address, page, sh, signIn } from "./browser.js";
+import { confirm, follow, look, MARKUP, open, press, pressInMenu, sees, soon, test } from "./harness.js";
 
 await signIn();
 
@@ -94,13 +94,16 @@ test("an uploaded folder is planned, rolled out, and drawn", async () => {
   await deploy("deployed");
   await sees(/web.*running.*blog\.test.*after migrate has completed/, ".member");
   await sees(/db.*blog_posts.*on node\d/, ".member");
+  await sees("Up", "[aria-label=Status].good");
+  await sees(/Revision 1\d+ \w+ ago by ada.*db, migrate, web/, '[aria-label="Last change"]');
+  await sees(/Not backed upblog_posts.*no backup target/, "[aria-label=Data].bad");
   await look("stack");
   assert.equal(sh("docker exec blog_web.1 sh -c '/app/run; echo $TITLE'"), "ran\nprivate");
   assert.equal(sh("docker exec blog_db.1 od -An -tx1 /run/secrets/key"), "00 01");
 });
 
 test("a rollout is followed live, its failure shows the output, and no list shows the stack as well", async () => {
-  await follow("Edit");
+  await follow("Deploy");
   await sees(".env", ".files");
   // The constraint holds the rollout until the test has seen it.
   await write(BLOG.replace('exit 0"', 'exit 7"\n    deploy: { placement: { constraints: [node.labels.go == 1] } }'));
@@ -111,6 +114,7 @@ test("a rollout is followed live, its failure shows the output, and no list show
   sh("docker node update --label-add go=1 node1");
   await sees("rolled back", ".rollout h2 + .badge");
   await sees(`step 1 ${MARKUP}`, ".output");
+  await sees("Revision 2, rolled back", '[aria-label="Last change"]');
   await look("rolled-back");
   for (const [title, row] of Object.entries({ Stacks: "tr", Overview: "section" })) {
     await open(title);
@@ -122,7 +126,7 @@ test("a rollout is followed live, its failure shows the output, and no list show
 test("an edit keeps the hidden .env, and the history shows its changes and rolls it back", async () => {
   const colour = "docker service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Labels.colour}}' blog_web";
   await follow("blog");
-  await follow("Edit");
+  await follow("Deploy");
   await write(BLOG.replace("colour: red", "colour: blue"));
   await press("Review plan");
   await deploy("deployed");
@@ -133,15 +137,42 @@ test("an edit keeps the hidden .env, and the history shows its changes and rolls
   await sees("colour: blue", "pre ins");
   await look("changes");
   await press("Close");
+  await sees("runs revision 3", ".timeline");
   await look("history");
   await press("Roll back to revision 1");
   await deploy("deployed");
   assert.equal(sh(colour), "red");
 });
 
+test("a stack has one main button and six tabs, and the URLs of its earlier tabs go on working", async () => {
+  assert.deepEqual(await page.locator(".heading button:visible").allInnerTexts(), ["Redeploy"]);
+  await page.locator(".more > summary").click();
+  await sees("Roll back", ".more");
+  assert.deepEqual(await page.locator(".more button").allInnerTexts(), ["Restart", "Roll back", "Stop", "Remove"]);
+  await sees("Remove", ".destructive");
+  await look("stack-menu");
+  await page.keyboard.press("Escape");
+  assert.equal(await page.locator(".more[open]").count(), 0);
+  const tabs = await page.getByRole("navigation", { name: "Views" }).getByRole("link").allInnerTexts();
+  assert.deepEqual(tabs, ["Overview", "Services", "Logs", "History", "Variables", "Deploy"]);
+  for (const [path, tab, text] of [
+    ["traffic", "Services", "Traffic by route"],
+    ["timeline?kind=deploy", "History", "runs revision 1"],
+    ["command", "Services", "Run a command"],
+    ["edit", "Deploy", "compose.yaml"],
+    ["git", "Deploy", "Repository"],
+    ["previews", "Deploy", "Previews are off"],
+  ]) {
+    await page.goto(`${address}/#/stacks/blog/${path}`);
+    await sees(text);
+    await sees(tab, "[aria-label=Views] [aria-current=page]");
+  }
+  await follow("Overview");
+});
+
 test("an edit that leaves data behind is refused until an option names the volume", async () => {
   await soon("docker exec blog_db.1 touch /data/post && echo written", "written");
-  await follow("Edit");
+  await follow("Deploy");
   await write(BLOG.replaceAll("posts", "drafts"));
   await press("Review plan");
   await sees("--give-up blog_posts");
@@ -168,7 +199,7 @@ test("the search finds a stack by keyboard alone, and the stack is removed", asy
   await sees("blog.test", "[role=option]");
   await look("search");
   await page.keyboard.press("Enter");
-  await press("Remove blog");
+  await pressInMenu("Remove blog");
   await confirm();
   await soon("echo left: $(docker service ls -q -f name=blog | wc -l)", "left: 0");
 });

@@ -89,6 +89,17 @@ export const follow = (name) =>
     .click();
 /** @param {string} name */
 export const press = (name) => page.getByRole("button", { name, exact: true }).click();
+/** @param {string} name of a button in the heading's menu */
+export async function pressInMenu(name) {
+  await page.locator(".more > summary").click();
+  await press(name);
+}
+/**
+ * Returns the name in each row.
+ * @param {string} name of the table
+ */
+export const rowNames = (name) =>
+  page.getByRole("table", { name, exact: true }).locator("td:first-child > a").allInnerTexts();
 /** @param {string | RegExp} text */
 export const sees = (text, selector = "main") => page.locator(selector, { hasText: text }).first().waitFor();
 
@@ -122,8 +133,30 @@ async function savePictures(path) {
   await page.setViewportSize(size);
 }
 
+/** Runs in the page. Returns the visible elements that are amber without being a warning. */
+function amberWithoutWarning() {
+  /** @param {string} colour */
+  function isAmber(colour) {
+    const [red, green, blue, alpha = 1] = colour.match(/[\d.]+/g)?.map(Number) ?? [];
+    return colour.startsWith("rgb") && alpha > 0.5 && red > green && green - blue > 20;
+  }
+  const elements = [...document.querySelectorAll("body *")].filter((element) => {
+    const { color, backgroundColor } = getComputedStyle(element);
+    return [color, backgroundColor].some(isAmber) && !element.closest(".warning, .note, .meter.full, .xterm");
+  });
+  return elements.map((element) => element.outerHTML.slice(0, 100));
+}
+
+/** Runs in the page. Returns the text outside logs, files and commands. */
+function proseOfPage() {
+  const copy = /** @type {HTMLElement} */ (document.body.cloneNode(true));
+  for (const verbatim of copy.querySelectorAll("pre, code, .log, .cm-editor, .xterm")) verbatim.remove();
+  return copy.textContent ?? "";
+}
+
 /**
- * Checks the page for accessibility and width. SKEP_SCREENSHOTS names a folder for its pictures.
+ * Checks the page for accessibility, width, the meaning of amber, and raw times and codes.
+ * SKEP_SCREENSHOTS names a folder for its pictures.
  * @param {string} name
  */
 export async function look(name) {
@@ -134,6 +167,8 @@ export async function look(name) {
   const violations = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then((it) => it.violations)");
   errors.push(...violations.map((it) => `${name}: ${it.id}: ${it.nodes[0].html}`));
   assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
+  assert.deepEqual(await page.evaluate(amberWithoutWarning), [], `${name} has amber that is no warning`);
+  assert.doesNotMatch(await page.evaluate(proseOfPage), /\d{4}-\d\d-\d\dT\d\d:|urn:ietf/);
   assert.equal(await page.locator("img[src=x]").count(), 0);
 }
 

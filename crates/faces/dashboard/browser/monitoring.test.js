@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { after } from "node:test";
 import { address, page, sh, signIn } from "./browser.js";
-import { CREATE, confirm, follow, look, MARKUP, open, press, sees, test } from "./harness.js";
+import { CREATE, confirm, follow, look, MARKUP, open, press, rowNames, sees, test } from "./harness.js";
 
 /** A site that logs its requests, and whose script answers with the status that is in a file. */
 const SITE = `mkdir -p /cgi-bin; echo 200 >/status
@@ -25,17 +25,19 @@ await signIn();
 
 test("traffic is shown for each service and route, with deploys on the charts", async () => {
   await open("Services");
-  await sees(/blog_web.*\d\/s · 0%.errors · [\d.]+.m?s/, "tr");
+  await sees(/blog_web.*\d\/min0%.failed · [\d.]+.m?s/, "tr");
+  await sees(/Requests, last.10.min/, "th");
+  assert.equal(await page.locator("th", { hasText: "Ports" }).count(), 0);
   await look("traffic-services");
   await open("Stacks");
   await follow("blog");
-  await sees(/\d\/s/, ".member");
-  await follow("Traffic");
-  await sees(/blog\.test.*\d\/s0%/, "tr");
+  await sees(/\d requests\/min, 0%.failed \(last.10.min\)/, ".member");
+  await follow("Services");
+  await sees(/blog\.test.*\d\/min0%/, "tr");
   await open("Domains");
   await look("traffic-domains");
   await follow("blog.test");
-  await sees(/Requests last [\d.]+\/s/);
+  await sees(/Requests last [\d.]+\/min/);
   await page.locator(".deploy-mark.good").first().waitFor();
   await Promise.all([page.waitForResponse(/skep\/traffic.*route=blog.test&month=1/), press("30 days")]);
   await look("traffic-month");
@@ -46,6 +48,7 @@ test("a site that answers errors is not green, and its spike leads to the lines 
   sh("docker exec blog_web.1 sh -c 'echo 500 >/status'");
   await page.locator(".heading .badge.bad").waitFor();
   await sees(/Errors last .*peak [\d.]*[1-9]/, "figcaption");
+  await sees(/[1-9][\d.]*%.failed/, ".meta .toned.bad");
   await look("traffic");
   const errors = page.getByRole("slider", { name: "Errors" });
   await errors.press("Enter");
@@ -57,11 +60,27 @@ test("a site that answers errors is not green, and its spike leads to the lines 
   await sees(/No entry matches.*0 lines/);
 });
 
+test("a red card gives its reason and comes first, and the overview counts the stacks that it leaves out", async () => {
+  writeFileSync("idle.yaml", "services: { web: { image: busybox, deploy: { replicas: 0 } } }");
+  sh("for name in a b c d e f g; do docker stack deploy --resolve-image never -c idle.yaml $name; done");
+  await open("Overview");
+  await sees("2 more stacks");
+  await sees(/blog.*blog_web: .*(500|errors)/, ".stack-card.bad:first-child");
+  assert.doesNotMatch(await page.locator("main").innerText(), /0 of 0 tasks/);
+  await look("red-card");
+  for (const [title, first] of Object.entries({ Stacks: "blog", Services: "blog_web" })) {
+    await open(title);
+    await sees("8 of 8");
+    assert.equal((await rowNames(title.toLowerCase()))[0], first);
+  }
+  sh("docker stack rm a b c d e f g");
+});
+
 test("an alert leads to its cause, and an admin silences it", async () => {
   await open("Alerts");
   await press("Silence task-failing/blog_web");
   await confirm();
-  await sees("Silenced until", "td");
+  await sees("The silence ends in", "td");
   await look("silences");
   await press("End the silence of task-failing/blog_web");
   await confirm();
@@ -86,7 +105,7 @@ test("the timeline has a crash's last lines as text, and keeps its filters in th
   await sees("No entry matches.");
   await follow("Clear");
   await follow("blog");
-  await follow("Timeline");
+  await follow("History");
   await sees("deploy", ".timeline .badge.good");
   assert.equal(await page.getByText("last words").count(), 0);
 });
@@ -121,6 +140,6 @@ test("a link from a message opens its page after signing in, and a reader cannot
   await signIn("bob");
   await sees("blog", "h1");
   await open("Alerts");
-  await sees("Silenced until", "td");
+  await sees("The silence ends in", "td");
   assert.equal(await page.getByRole("button", { name: /^(Silence|End) / }).count(), 0);
 });

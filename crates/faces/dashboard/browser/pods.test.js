@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { page, sh, signIn } from "./browser.js";
-import { CREATE, confirm, follow, look, open, press, sees, soon, test } from "./harness.js";
+import { CREATE, confirm, follow, look, open, press, pressInMenu, sees, soon, test } from "./harness.js";
 
 await signIn();
 
@@ -35,7 +35,7 @@ function patch(path, type, body) {
   sh(`curl -fsSk --noproxy '*' -X PATCH ${headers} --data-binary @patch "https://$NODE1:6443/${path}?fieldManager=a"`);
 }
 
-const offered = async () => (await page.locator("main :is(a, button)").allInnerTexts()).join(" ");
+const offered = async () => (await page.locator("main :is(a, button)").allTextContents()).join(" ");
 
 test("a Kubernetes workload shows its owner, ports and pods, and offers only what works", async () => {
   const objects = readFileSync(new URL("workloads.yaml", import.meta.url), "utf8").split("---\n");
@@ -43,7 +43,7 @@ test("a Kubernetes workload shows its owner, ports and pods, and offers only wha
   await open("Stacks");
   await follow("blog");
   await sees("A Kubernetes namespace");
-  assert.doesNotMatch(await offered(), /Remove|Edit/);
+  assert.doesNotMatch(await offered(), /Remove|Deploy/);
   await sees("30080");
   await look("namespace");
 
@@ -59,7 +59,7 @@ test("a Kubernetes workload shows its owner, ports and pods, and offers only wha
   await press("Scale blog_web");
   await confirm({ Replicas: "2" });
   await sees("2/2");
-  await press("Restart blog_web");
+  await pressInMenu("Restart blog_web");
   await confirm();
   patch(WEB, "merge-patch+json", '{"spec": {"paused": true}}');
   await sees("paused", ".badge.idle");

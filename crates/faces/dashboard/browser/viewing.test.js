@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import "./wording.js";
 import { page, sh, signIn } from "./browser.js";
-import { CREATE, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
+import { CREATE, confirm, follow, look, MARKUP, open, press, rowNames, sees, soon, test } from "./harness.js";
 
 await signIn();
 
@@ -23,6 +24,9 @@ test("a service that cannot run is explained, and becomes an alert", async () =>
   await follow("large");
   await sees("Each task reserves 1024 GiB", ".note");
   await look("explain");
+  await open("Services");
+  await sees("4 of 4");
+  assert.deepEqual(await rowNames("services"), ["large", "agent", "shop_db", "shop_web"]);
   await open("Alerts");
   await sees("task-failing/large");
   await look("alerts");
@@ -71,8 +75,9 @@ test("a terminal opens in a task on a worker, and its shell ends with it", async
 test("usage is drawn for an hour and a day, and reservations are set against capacity", async () => {
   await open("Nodes");
   await sees(/node2.*512.MiB of/, "tr");
-  await page.getByLabel("CPUs to reserve").fill(sh("docker info -f {{.NCPU}}"));
-  await sees("room for 3 such tasks, and for 2");
+  await page.getByLabel("CPUs per task").fill(sh("docker info -f {{.NCPU}}"));
+  await page.getByLabel("Memory per task").fill("1");
+  await sees("Yes. There is room for 3 such tasks: 1 on node1, 1 on node2 and 1 on node3.");
   await follow("node2");
   await sees(/Memory last [\d.]+.[MG]iB/);
   await look("usage");
@@ -88,7 +93,7 @@ test("every page has its objects from all nodes", async () => {
     docker volume create --label 'com.docker.stack.namespace==1+1,"${MARKUP}' odd; echo 1 | docker config create site -`);
   for (const [title, row] of Object.entries({
     Stacks: /shop.*2/,
-    Services: "agentrunning3/3 global",
+    Services: /agentskep.whoami.*running3.3 global/,
     Tasks: "shop_db.1node2running",
     Nodes: "node1leader",
     Timeline: "Service large was created.",
@@ -109,6 +114,24 @@ test("every page has its objects from all nodes", async () => {
   }
   const [download] = await Promise.all([page.waitForEvent("download"), press("CSV of volumes")]);
   assert(readFileSync(await download.path(), "utf8").includes(`"odd","node1","local","'=1+1,""${MARKUP}"`));
+});
+
+test("every setting has a plain name, alerts come first, and only a changed setting can be reset", async () => {
+  await open("Settings");
+  await sees(/Delay before an alert.*1s/, "li");
+  const groups = await page.locator("main h2").allInnerTexts();
+  assert.equal(groups[0], "Where alerts go");
+  assert(!groups.includes("Other"), "a setting has no name in pages/settings.js");
+  const resets = page.locator("li", { has: page.getByRole("button", { name: /^Reset/ }) }).locator("code");
+  // A new swarm sets its encryption itself.
+  assert.deepEqual(await resets.allInnerTexts(), ["alerts.delay", "network.encryption"]);
+  await press("Change “Report successful deploys”");
+  await page.getByRole("dialog").getByRole("combobox").selectOption("on");
+  await confirm();
+  await soon("skep settings ls | grep alerts.deploys", "true");
+  await press("Reset “Report successful deploys”");
+  await confirm();
+  await soon("skep settings ls | grep alerts.deploys", "false");
 });
 
 test("it works on a phone in the dark, and says when a node or the manager is gone", async () => {

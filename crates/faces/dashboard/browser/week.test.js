@@ -1,7 +1,7 @@
 // The chores of a week with the Django project of crates/dev/e2e/tests/deploy/week.rs, each by a form.
 import assert from "node:assert/strict";
 import { page, sh, signIn } from "./browser.js";
-import { confirm, follow, look, open, press, sees, soon, test } from "./harness.js";
+import { confirm, follow, look, open, press, pressInMenu, sees, soon, test } from "./harness.js";
 
 // Every start of Django takes seconds of processor time.
 page.setDefaultTimeout(240_000);
@@ -27,7 +27,7 @@ const isDeployed = (revision) => sees("deployed", `.rollout h2:has-text("${revis
 
 /** @param {string} name */
 async function addAdmin(name) {
-  await openClub("Command");
+  await openClub("Services");
   await page.locator("[name=Service]").selectOption("web");
   await page
     .getByLabel("Command")
@@ -62,14 +62,14 @@ test("a variable is changed and rolled back", async () => {
   await confirm();
   await isDeployed(2);
   await siteSays("first Guild [ada]");
-  await press("Roll back club");
+  await pressInMenu("Roll back club");
   await confirm();
   await isDeployed(3);
   await siteSays("first Club [ada]");
 });
 
 test("the site is stopped and started", async () => {
-  await press("Stop club");
+  await pressInMenu("Stop club");
   await confirm();
   await siteSays("maintenance");
   await press("Start club");
@@ -106,7 +106,8 @@ test("the database is backed up, moved and restored", async () => {
 test("a branch gets a preview with a copy of the data", async () => {
   sh("docker node update --availability pause node2");
   commit("git switch -qc next; sed -i \"s/'first %s/'second %s/\" app/site_urls.py");
-  await openClub("Previews");
+  await openClub("Deploy");
+  await follow("Previews");
   await press("Enable previews");
   await page.getByLabel("Begin with a copy").check();
   await confirm({ Domain: "try.test", Branches: "next" });

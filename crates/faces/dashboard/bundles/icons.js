@@ -7,6 +7,7 @@ export {
   Boxes,
   CalendarClock,
   Check,
+  ChevronDown,
   CircleAlert,
   CircleUser,
   Container,

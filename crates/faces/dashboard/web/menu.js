@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { isAdmin } from "./lib/api.js";
 import { html } from "./lib/html.js";
-import { swarm } from "./lib/swarm.js";
+import { alertTone, swarm } from "./lib/swarm.js";
 import { tonedBadge } from "./parts/basics.js";
 import { icon } from "./parts/icons.js";
 
@@ -76,6 +76,11 @@ export function relatedPages(current) {
   return links.length > 1 && html`<nav class="row tabs" aria-label="Group">${links}</nav>`;
 }
 
+function alertCount() {
+  const ids = [...swarm.Alerts.keys()];
+  return ids.length > 0 && tonedBadge(`${ids.length}`, ids.some((id) => alertTone(id) === "bad") ? "bad" : "warning");
+}
+
 export const focusMain = () => document.querySelector("main")?.focus({ preventScroll: true });
 
 /** @param {{ current: string, search: () => void }} props */
@@ -84,7 +89,7 @@ export function Menu({ current, search }) {
   /** @param {Page} page */
   const item = ({ title, icon: shape }) => html`
     <a href="#/${title.toLowerCase()}" aria-current=${title === groupOf(current)[0]?.title && "page"}>
-      ${icon(shape)}${title} ${title === "Alerts" && swarm.Alerts.size > 0 && tonedBadge(`${swarm.Alerts.size}`, "bad")}
+      ${icon(shape)}${title} ${title === "Alerts" && alertCount()}
     </a>`;
   const items = GROUPS.map(([first]) => first)
     .filter(mayOpen)

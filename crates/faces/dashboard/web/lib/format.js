@@ -14,8 +14,8 @@ export const percent = (share) =>
 export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 /** @param {number} value */
 const rounded = (value) => (value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
-/** @param {number} perSecond */
-export const rate = (perSecond) => (Number.isFinite(perSecond) ? `${rounded(perSecond)}/s` : "–");
+/** @param {number} perMinute */
+export const rate = (perMinute) => (Number.isFinite(perMinute) ? `${rounded(perMinute)}/min` : "–");
 
 /** @param {number} seconds */
 export function latency(seconds) {
@@ -40,15 +40,34 @@ export const clock = (time) => new Date(time).toTimeString().split(" ")[0];
 export const date = (time) =>
   time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : "";
 
+/** A time that is less far ahead of the browser's clock counts as now, because clocks differ. */
+const CLOCK_ERROR_SECONDS = 5;
+
 /**
- * The time that has passed, in its largest unit. A time that another clock puts ahead of this one counts as now.
+ * The distance of a time from now in its largest unit, such as "5 minutes ago" or "in 3 days".
  * @param {string} time
  */
-export function age(time) {
-  const seconds = Math.max(0, Date.now() - Date.parse(time)) / 1000;
+export function relative(time) {
+  const passed = (Date.now() - Date.parse(time)) / 1000;
+  const isAhead = passed < -CLOCK_ERROR_SECONDS;
+  const seconds = isAhead ? -passed : Math.max(0, passed);
   const units = Object.entries({ day: 86_400, hour: 3600, minute: 60 });
   const [unit, length] = units.find(([, length]) => seconds >= 2 * length) ?? ["second", 1];
-  return count(Math.floor(seconds / length), unit);
+  const distance = count(Math.floor(seconds / length), unit);
+  return isAhead ? `in ${distance}` : `${distance} ago`;
+}
+
+/**
+ * Rewrites the errors of a certificate authority in a message. They come as "API error: DETAIL (urn:ietf:…:TYPE)", and
+ * the type matters only where the detail is missing.
+ * @param {string} text
+ */
+export function withoutAcmeCodes(text) {
+  if (!text.includes("urn:ietf")) return text;
+  return text
+    .replace(/API error \(urn:ietf:[\w:]*:(\w+)\)/g, 'the certificate authority reports the error "$1"')
+    .replaceAll("API error:", "the certificate authority reports:")
+    .replace(/ ?(\(urn:ietf[\w:]*\)?|urn:ietf[\w:]*( ::)?)/g, "");
 }
 
 /** @param {Uint8Array} data */

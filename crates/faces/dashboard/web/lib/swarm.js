@@ -51,6 +51,17 @@ export const stacks = () => [...swarm.Stacks.values()].sort(byName);
 export const services = () => [...swarm.Services.values()].sort(byName);
 
 /**
+ * An alert is red, unless the lists show its cause in amber: a missing certificate, or a service that is only degraded.
+ * @param {string} id such as `task-failing/shop_web`
+ * @returns {Tone}
+ */
+export function alertTone(id) {
+  const [kind, name] = id.split("/");
+  const service = kind === "task-failing" ? [...swarm.Services.values()].find((it) => it.Name === name) : undefined;
+  return kind === "certificate-missing" || service?.Health.Tone === "warning" ? "warning" : "bad";
+}
+
+/**
  * The tasks of each node or service.
  * @param {"Node" | "Service"} owner
  */
@@ -70,6 +81,12 @@ export function used(field, ...objects) {
   const values = objects.flatMap(({ id }) => swarm.Usage.get(id)?.[field] ?? []);
   return values.length ? values.reduce((a, b) => a + b) : Number.NaN;
 }
+
+/**
+ * A sample can be slightly above 100%, because its interval is not exact.
+ * @param {NodeRow} node
+ */
+export const cpuShare = (node) => Math.min(1, used("Cpu", node) / node.Cpus);
 
 /** @type {(message: Json, isWhole: boolean) => void} */
 function apply(message, isWhole) {

@@ -4,7 +4,7 @@ import { reloadAll, useNodes } from "../lib/load.js";
 import { nodes } from "../lib/swarm.js";
 import { button, heading } from "../parts/basics.js";
 import { Logs } from "../parts/logs.js";
-import { ageColumn, NODE_COLUMN, table } from "../parts/table.js";
+import { NODE_COLUMN, table, timeColumn } from "../parts/table.js";
 
 export const AllLogs = () => html`${heading("Logs of all services")}<${Logs} of="" range="Last hour" />`;
 
@@ -21,7 +21,7 @@ export function Audit() {
     table("actions", { data: lines, error }, [
       ["Action", text, (line) => html`<p class="sentence" title="${line.who}: ${line.what}">${text(line)}</p>`],
       NODE_COLUMN,
-      ageColumn("Time", (line) => line.at),
+      timeColumn("Time", (line) => line.at),
     ]),
   ];
 }

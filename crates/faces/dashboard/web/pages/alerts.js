@@ -1,12 +1,11 @@
 // The present alerts, and their silences.
 import { isAdmin, post, remove } from "../lib/api.js";
-import { date } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
-import { swarm } from "../lib/swarm.js";
-import { empty, heading, link, prose } from "../parts/basics.js";
+import { alertTone, swarm } from "../lib/swarm.js";
+import { empty, heading, link, prose, when } from "../parts/basics.js";
 import { action, field } from "../parts/dialog.js";
-import { dateColumn, table } from "../parts/table.js";
+import { table, timeColumn } from "../parts/table.js";
 
 const CHANNEL_KEY = /^alerts\.(webhook|ntfy|smtp|slack|discord|telegram|teams)$/;
 const SILENCE_HOURS = { "1 hour": 1, "4 hours": 4, "1 day": 24, "7 days": 7 * 24, "30 days": 30 * 24 };
@@ -54,14 +53,17 @@ const endSilence = ({ Subject }) =>
 function Silences() {
   const silences = useGet("/skep/silences", swarm.Index);
   /** @type {Column<SilenceRow>[]} */
-  const columns = [["Subject", (row) => row.Subject], dateColumn("Until", (row) => row.Until)];
+  const columns = [["Subject", (row) => row.Subject], timeColumn("Ends", (row) => row.Until)];
   return [html`<h2>Silences</h2>`, table("silences", silences, columns, (row) => isAdmin() && endSilence(row))];
 }
 
+/** @type {(alert: AlertRow) => Tone} */
+const tone = ({ ID, SilencedUntil }) => (SilencedUntil ? "idle" : alertTone(ID));
+
 /** @param {AlertRow} alert */
-const message = ({ Message, SilencedUntil }) => html`
-  <p class="sentence"><span class="dot ${SilencedUntil ? "idle" : "bad"}" /><span>${prose(Message)}</span></p>
-  ${SilencedUntil && html`<small>Silenced until ${date(SilencedUntil)}</small>`}`;
+const message = (alert) => html`
+  <p class="sentence"><span class="dot ${tone(alert)}" /><span>${prose(alert.Message)}</span></p>
+  ${alert.SilencedUntil && html`<small>The silence ends ${when(alert.SilencedUntil)}.</small>`}`;
 
 /** @type {Column<AlertRow>[]} */
 const COLUMNS = [
@@ -80,7 +82,7 @@ export function Alerts() {
   return [
     heading("Alerts", link("#/timeline?kind=alert", "Earlier alerts"), isAdmin() && [silence("alerts", "all"), test]),
     isAdmin() && html`<${Channels} />`,
-    table("alerts", { ...alerts, none }, COLUMNS, ({ ID }) => isAdmin() && silence(ID, ID)),
+    table("alerts", { ...alerts, none, tone }, COLUMNS, ({ ID }) => isAdmin() && silence(ID, ID)),
     html`<${Silences} />`,
   ];
 }

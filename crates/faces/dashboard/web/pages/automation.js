@@ -6,10 +6,10 @@ import { services, swarm } from "../lib/swarm.js";
 import { button, empty, facts, heading, link, loading, prose, tonedBadge } from "../parts/basics.js";
 import { ask } from "../parts/dialog.js";
 import { promote, runNow } from "../parts/service-actions.js";
-import { ageColumn, table } from "../parts/table.js";
+import { table, timeColumn } from "../parts/table.js";
 
 /** @param {AutomationRow} row */
-const state = ({ State, Problem }) => [State, Problem && html`<p class="note warning">${prose(Problem)}</p>`];
+const state = ({ State, Problem }) => [prose(State), Problem && html`<p class="note warning">${prose(Problem)}</p>`];
 
 /** @type {Column<AutomationRow>[]} */
 const FEATURE_COLUMNS = [
@@ -31,7 +31,10 @@ export function Automation() {
   const none = empty("CalendarClock", "No service has automation.", prose(advice));
   /** @param {(typeof data)[number]} row */
   const actions = ({ service, Feature }) => mayChange(service.Stack) && ACTIONS[Feature]?.(service);
-  return [heading("Automation"), table("features", { data, none }, FEATURE_COLUMNS, actions)];
+  return [
+    heading("Automation"),
+    table("features", { data, none, tone: (row) => (row.Problem ? "warning" : "good") }, FEATURE_COLUMNS, actions),
+  ];
 }
 
 /** @type {Record<string, Tone>} */
@@ -44,7 +47,7 @@ const result = ({ State, Reason }) => [tonedBadge(State, RUN_TONES[State] ?? "id
 const RUN_COLUMNS = [
   ["Run", (run) => run.Run],
   ["State", (run) => run.State, result],
-  ageColumn("When", (run) => run.Started || run.Due),
+  timeColumn("When", (run) => run.Started || run.Due),
   ["Trigger", (run) => run.Command || (run.Due ? "schedule" : "request")],
   ["Duration", (run) => run.Duration],
   ["Exit code", (run) => String(run.ExitCode ?? "")],
@@ -53,9 +56,9 @@ const RUN_COLUMNS = [
 
 /** @type {Column<DecisionRow>[]} */
 const DECISION_COLUMNS = [
-  ["Decision", (row) => row.Decision, (row) => html`<p class="sentence">${row.Decision}</p>`],
+  ["Decision", (row) => row.Decision, (row) => html`<p class="sentence"><span>${prose(row.Decision)}</span></p>`],
   ["Feature", (row) => row.Feature],
-  ageColumn("Time", (row) => row.Time),
+  timeColumn("Time", (row) => row.Time),
 ];
 
 /** @param {ScheduledRunRow} run */
@@ -72,9 +75,9 @@ export function ServiceAutomation({ service }) {
   /** @type {{ data?: AutomationDetail, error?: string }} */
   const { data, error } = useGet(url`/skep/services/${service.id}/automation`, swarm.Index);
   if (!data) return loading(error);
-  const features = Object.fromEntries(data.Features.map((row) => [row.Feature, `${row.Rule}: ${row.State}`]));
+  const features = Object.fromEntries(data.Features.map((row) => [row.Feature, [`${row.Rule}: `, prose(row.State)]]));
   return [
-    data.Features.length > 0 && facts({ ...features, "next runs": data.Upcoming.join(", ") }),
+    data.Features.length > 0 && facts({ ...features, "next runs, in its time zone": data.Upcoming.join(", ") }),
     data.IsScheduled && [html`<h2>Runs</h2>`, table("runs", { data: data.Runs }, RUN_COLUMNS, output)],
     html`<h2>Decisions</h2>`,
     table("decisions", { data: data.Decisions }, DECISION_COLUMNS),

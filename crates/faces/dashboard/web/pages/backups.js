@@ -80,8 +80,8 @@ const removeAction = (second = false) =>
 
 const changeKeyAction = () =>
   action(
-    "Replace",
-    "the recovery key",
+    "Replace key",
+    "of the backups",
     "All backups get a new key, which is shown once. Every copy of the old key stops working.",
     async () => {
       const { RecoveryKey, Warnings } = await put(`${TARGET}/key`, {});
@@ -128,7 +128,7 @@ export function Backups({ path }) {
       <h2>Second target</h2>
       ${isAdmin() && [setSecond, second && removeAction(true)]}
     </div>
-    ${facts({ URL: second?.URL ?? "none" })}
+    ${second ? facts({ URL: second.URL }) : html`<p class="card dim">There is no second target.</p>`}
     <div class="row">
       <h2>The swarm's state</h2>
       ${isAdmin() && backUpAction("the swarm's state", { Volumes: [SWARM_STATE] })}

@@ -1,6 +1,6 @@
 // The volumes of services: their homes, copies, moves, backups and standbys. The daemon makes every check.
 import { isAdmin, mayChange, post } from "../lib/api.js";
-import { age, byName, bytes, date } from "../lib/format.js";
+import { byName, bytes } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { backupTarget, nodes, swarm } from "../lib/swarm.js";
@@ -15,13 +15,17 @@ import {
   missing,
   nodeLink,
   progressBar,
+  prose,
   tonedBadge,
+  toneOf,
   trail,
+  when,
 } from "../parts/basics.js";
 import { action } from "../parts/dialog.js";
+import { pageActions } from "../parts/more.js";
 import { previewedAction } from "../parts/previews.js";
 import { policyAction } from "../parts/protection.js";
-import { dateColumn, sizeColumn, table } from "../parts/table.js";
+import { sizeColumn, table, timeColumn } from "../parts/table.js";
 
 /** @param {{ Bytes: number | null }} object */
 const size = (object) => object.Bytes ?? Number.NaN;
@@ -37,7 +41,7 @@ const workUnderWay = ({ Moving, Job }) => [
 ];
 /** @param {StandbyRow} standby */
 const standbyAge = ({ Node, Moment, State, Failing }) => [
-  Moment ? `${Node}, ${age(Moment)} old ` : `${Node} `,
+  Moment ? [`${Node}, `, when(Moment), " "] : `${Node} `,
   (Failing || !Moment) && badge(State, Failing ? "failed" : State),
 ];
 
@@ -45,8 +49,8 @@ const standbyAge = ({ Node, Moment, State, Failing }) => [
 const copyProgress = ({ Percent }) => Percent !== null && progressBar(Percent, 100, `${Percent}%`);
 /** @param {ReplicationRow} replication */
 function replicationState({ State, Failing }) {
-  const tone = State === "in-sync" ? "good" : "busy";
-  return tonedBadge(State, Failing ? "bad" : tone);
+  const usual = State === "in-sync" ? "good" : "busy";
+  return tonedBadge(State, Failing ? "bad" : usual);
 }
 /** @param {VolumeRow} volume */
 function otherNodes({ Replication, Copies }) {
@@ -66,7 +70,11 @@ const otherCopies = (volume) => [
 const COLUMNS = [
   ["Name", (volume) => volume.Name, ({ Name }) => link(url`#/volumes/${Name}`, Name)],
   ["Home", (volume) => volume.Home, (volume) => nodeLink(volume.HomeID) || volume.Home],
-  ["State", (volume) => volume.State, (volume) => [state(volume), workUnderWay(volume)]],
+  [
+    "State",
+    (volume) => volume.State,
+    (volume) => [state(volume), volume.Failing && html`<small>${prose(volume.Summary)}</small>`, workUnderWay(volume)],
+  ],
   sizeColumn("Size", size),
   ["Used by", (volume) => volume.Users.map((user) => user.Name).join(", "), users],
   ["Other copies", otherNodes, otherCopies],
@@ -75,8 +83,7 @@ const COLUMNS = [
 ];
 
 /** @param {VolumeRow} volume */
-function actions({ Name, Stack, HomeID, Moving, Job, Copies }) {
-  const mayUndo = isAdmin() && Copies.some((copy) => copy.Key);
+function actions({ Name, Stack, HomeID, Moving, Job }) {
   const others = nodes().filter((node) => node.id !== HomeID);
   const form = html`
     <label>New home
@@ -89,17 +96,37 @@ function actions({ Name, Stack, HomeID, Moving, Job, Copies }) {
   const mayStop = work === "restore" ? isAdmin() : mayChange(Stack);
   const stop = () => post(url`/skep/volumes/${Name}/cancel`).then(({ Consequences }) => Consequences.join(" "));
   return [
-    mayChange(Stack) && action("Move", Name, form, move),
     mayChange(Stack) && backupTarget() && backUpAction(Name, { Volumes: [Name] }),
+    mayChange(Stack) && action("Move", Name, form, move),
     mayStop && (Moving || Job) && action(`Stop ${work}`, `of ${Name}`, "The present data stays in use.", stop),
-    isAdmin() && previewedAction("Forget", Name, url`/skep/volumes/${Name}/forget`, {}),
-    mayUndo && previewedAction("Undo", `the last change of ${Name}`, url`/skep/volumes/${Name}/undo`, {}),
-    mayUndo && previewedAction("Purge", `the copies of ${Name}`, url`/skep/volumes/${Name}/purge`, {}),
   ];
 }
 
+/**
+ * Only a volume's own page has the actions that replace or delete its data.
+ * @param {VolumeRow} volume
+ */
+function allActions(volume) {
+  const { Name, Copies } = volume;
+  const mayUndo = isAdmin() && Copies.some((copy) => copy.Key);
+  const undo = mayUndo && previewedAction("Undo", `the last change of ${Name}`, url`/skep/volumes/${Name}/undo`, {});
+  return pageActions(
+    [...actions(volume), undo],
+    [
+      mayUndo && previewedAction("Purge", `the copies of ${Name}`, url`/skep/volumes/${Name}/purge`, {}),
+      isAdmin() && previewedAction("Forget", Name, url`/skep/volumes/${Name}/forget`, {}),
+    ],
+  );
+}
+
+/** @type {(volume: VolumeRow) => Tone} */
+const tone = (volume) =>
+  [volume, volume.Backup, volume.Standby, volume.Replication].some((part) => part?.Failing)
+    ? "bad"
+    : toneOf(volume.State);
+
 export const homeTable = () =>
-  table("volumes of services", { data: [...swarm.Volumes.values()].sort(byName) }, COLUMNS, actions);
+  table("volumes of services", { data: [...swarm.Volumes.values()].sort(byName), tone }, COLUMNS, actions);
 
 /** @param {string} name */
 const promoteStandby = (name) =>
@@ -108,12 +135,12 @@ const promoteStandby = (name) =>
 /** @type {(name: string, standby: StandbyRow) => Content} */
 const standbySection = (name, standby) => html`
   <div class="row"><h2>Standby</h2>${isAdmin() && standby.Usable && promoteStandby(name)}</div>
-  <p class=${standby.Failing ? "note bad" : ""}>${standby.Summary}</p>
+  <p class=${standby.Failing ? "note bad" : ""}>${prose(standby.Summary)}</p>
   ${
     standby.NodeID &&
     facts({
       Node: nodeLink(standby.NodeID),
-      "Data of": standby.Moment && `${date(standby.Moment)} (${age(standby.Moment)} old)`,
+      "Data of": when(standby.Moment),
       Size: standby.Bytes !== null && bytes(standby.Bytes),
       "Between rounds": `${standby.EverySeconds} s`,
       "Last pause": standby.PauseSeconds !== null && `${standby.PauseSeconds.toFixed(2)} s`,
@@ -137,9 +164,9 @@ const replicationSection = (name, replication) => {
   const mayPromote = isAdmin() && State === "waiting";
   return html`
     <div class="row"><h2>Replication</h2>${replicationState(replication)}</div>
-    <p class=${Failing ? "note bad" : ""}>${Summary}</p>
+    <p class=${Failing ? "note bad" : ""}>${prose(Summary)}</p>
     ${failure(Filling)}
-    ${Takeover && html`<p class="note">${Takeover.Summary}</p>`}
+    ${Takeover && html`<p class="note">${prose(Takeover.Summary)}</p>`}
     ${Bytes !== null && facts({ Size: bytes(Bytes), Used: UsedBytes !== null && bytes(UsedBytes) })}
     ${Copies.length > 0 && table("copies", { data: Copies }, columns, mayPromote ? promote : undefined)}`;
 };
@@ -159,16 +186,18 @@ function backupSection({ Name, Stack, Backup }) {
 
 /** @param {VolumeRow} volume */
 function statesSection({ Name, EarlierStates }) {
+  /** @param {StateRow} earlier */
+  const undo = (earlier) => `skep volume undo ${Name} ${earlier.ID}`;
   /** @type {Column<StateRow>[]} */
   const columns = [
     ["Kind", (earlier) => earlier.Kind],
-    dateColumn("Time", (earlier) => earlier.Moment),
+    timeColumn("Time", (earlier) => earlier.Moment),
     ["Place", (earlier) => earlier.Place],
-    ["Way back", (earlier) => `skep volume undo ${Name} ${earlier.ID}`],
+    ["Command to go back", undo, (earlier) => html`<code>${undo(earlier)}</code>`],
   ];
   return html`
     <h2>Earlier states</h2>
-    <p class="dim">The newest comes first. Of the snapshots, each target's last is here.</p>
+    <p class="dim">The newest state comes first. Only the last snapshot of each backup target is listed here.</p>
     ${table("earlier states", { data: EarlierStates }, columns)}`;
 }
 
@@ -191,27 +220,27 @@ export function Home({ name }) {
     ["Node", (copy) => copy.Node, (copy) => nodeLink(copy.NodeID)],
     ["State", (copy) => copy.State],
     sizeColumn("Size", size),
-    dateColumn("Set aside", (copy) => copy.SetAsideAt),
-    dateColumn("To be removed", (copy) => copy.RemoveAt),
+    timeColumn("Set aside", (copy) => copy.SetAsideAt),
+    timeColumn("To be removed", (copy) => copy.RemoveAt),
     ["Key", (copy) => copy.Key],
   ];
-  const retry = Failure?.RetryAt ? ` The next attempt is at ${date(Failure.RetryAt)}.` : "";
+  const retry = Failure?.RetryAt ? ` The next attempt is at ${Failure.RetryAt}.` : "";
   return html`
-    ${trail(link("#/volumes", "Volumes"))} ${heading(name, state(volume), actions(volume))}
+    ${trail(link("#/volumes", "Volumes"))} ${heading(name, state(volume), allActions(volume))}
     <p class="row meta">
       ${nodeLink(HomeID)} <span>${bytes(size(volume))}</span>
       ${volume.Users.length > 0 && html`<span>Used by ${users(volume)}</span>`}
       ${HomeID && mayChange(volume.Stack) && link(url`#/volumes/${HomeID}/${name}`, "Files")}
     </p>
-    <p class=${volume.Failing ? "note bad" : ""}>${volume.Summary}</p>
+    <p class=${volume.Failing ? "note bad" : ""}>${prose(volume.Summary)}</p>
     ${workUnderWay(volume)}
     ${Waiting.length > 0 && html`<p class="note">Waiting: ${Waiting.join(", ")}: ${volume.Obstacle}</p>`}
-    ${failure(Failure ? `A move failed at ${date(Failure.At)}: ${Failure.Reason}.${retry}` : "")}
-    ${Failover && html`<p class="note">${Failover.Summary}</p>`}
+    ${failure(Failure ? `A move failed at ${Failure.At}: ${Failure.Reason}.${retry}` : "")}
+    ${Failover && html`<p class="note">${prose(Failover.Summary)}</p>`}
     ${volume.Replication && replicationSection(name, volume.Replication)}
-    ${volume.EarlierStates?.length ? statesSection(volume) : null}
     ${Standby && standbySection(name, Standby)}
     ${backupSection(volume)}
+    ${volume.EarlierStates?.length ? statesSection(volume) : null}
     <h2>Other copies</h2>
     ${table("other copies", { data: volume.Copies }, columns, isAdmin() ? copyActions : undefined)}`;
 }

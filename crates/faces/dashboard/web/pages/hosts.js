@@ -13,12 +13,14 @@ import {
   link,
   loading,
   meter,
+  NEARLY_FULL,
   nodeLink,
   tabs,
+  toneOf,
   trail,
 } from "../parts/basics.js";
 import { action, field } from "../parts/dialog.js";
-import { ageColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
+import { NODE_COLUMN, sizeColumn, table, timeColumn } from "../parts/table.js";
 import { Terminal } from "../parts/terminal.js";
 
 /**
@@ -47,7 +49,7 @@ function ContainerList() {
     heading("Containers", button("Refresh", reloadAll)),
     table(
       "containers",
-      useNodes("/containers/json?all=1"),
+      { ...useNodes("/containers/json?all=1"), tone: (it) => toneOf(stateOf(it)) },
       [
         ["Name", (it) => it.Names[0].slice(1), (it) => link(href(it), shortName(it))],
         NODE_COLUMN,
@@ -108,7 +110,7 @@ export function Images() {
         (image) => commas(holders(image).map((node) => nodeLink(node.id))),
       ],
       ["ID", (image) => image.Id.slice(7, 19), (image) => html`<code>${image.Id.slice(7, 19)}</code>`],
-      ageColumn("Created", (image) => (image.Created > 0 ? new Date(image.Created * 1000).toJSON() : "")),
+      timeColumn("Created", (image) => (image.Created > 0 ? new Date(image.Created * 1000).toJSON() : "")),
       sizeColumn("Size", (image) => image.Size),
     ]),
   ];
@@ -157,7 +159,10 @@ export function Disks() {
     heading("Disks", button("Refresh", reloadAll), prune("all nodes", nodes())),
     table(
       "disks",
-      useNodes("/system/df", (it) => [it]),
+      {
+        ...useNodes("/system/df", (it) => [it]),
+        tone: ({ node }) => (used("Disk", node) / node.Disk >= NEARLY_FULL ? "warning" : "good"),
+      },
       [
         NODE_COLUMN,
         ["In use", (it) => used("Disk", it.node), space],

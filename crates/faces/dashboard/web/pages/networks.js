@@ -1,10 +1,21 @@
 // The swarm's networks, and the proxy's routes and certificates.
 import { isAdmin, STACK_LABEL } from "../lib/api.js";
-import { byName, count, date } from "../lib/format.js";
+import { byName } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { badge, commas, empty, failure, heading, serviceLink, stackLink } from "../parts/basics.js";
+import {
+  badge,
+  commas,
+  empty,
+  failure,
+  heading,
+  prose,
+  serviceLink,
+  stackLink,
+  tonedBadge,
+  when,
+} from "../parts/basics.js";
 import { addDomain } from "../parts/sites.js";
 import { table } from "../parts/table.js";
 import { routeTraffic, trafficTable } from "../parts/traffic.js";
@@ -45,12 +56,19 @@ export function Networks() {
   ];
 }
 
-/** @param {Json} certificate */
-function expiry({ Expires }) {
-  if (!Expires) return badge("pending");
-  const days = Math.floor((Date.parse(Expires) - Date.now()) / 86_400_000);
-  return [badge(days < 0 ? "expired" : `in ${count(days, "day")}`, days < 7 ? "failed" : "ready"), " ", date(Expires)];
+/** A certificate is renewed long before, so one that ends within this time needs attention. */
+const SHORT_VALIDITY_MS = 7 * 86_400_000;
+
+/** @type {(certificate: Json) => Tone} */
+function certificateTone({ Expires, Error: problem }) {
+  if (!Expires) return problem ? "warning" : "busy";
+  const left = Date.parse(Expires) - Date.now();
+  if (left < 0) return "bad";
+  return problem || left < SHORT_VALIDITY_MS ? "warning" : "good";
 }
+
+/** @param {Json} certificate */
+const expiry = (certificate) => tonedBadge(when(certificate.Expires) || "pending", certificateTone(certificate));
 
 /** @param {Json} certificate */
 const site = ({ Name }) =>
@@ -73,14 +91,14 @@ export function Domains() {
     failure(data?.Warnings.join("\n")),
     swarm.Traffic.size > 0 && [html`<h2>Traffic</h2>`, trafficTable(routeTraffic())],
     html`<h2>Certificates</h2>`,
-    table("certificates", { data: data?.Certificates, error }, [
+    table("certificates", { data: data?.Certificates, error, tone: certificateTone }, [
       ["Name", (it) => it.Name, site],
       ["Issuer", (it) => it.Issuer],
       ["Expires", (it) => it.Expires, expiry],
-      ["Error", (it) => it.Error],
+      ["Error", (it) => it.Error, (it) => it.Error && prose(it.Error)],
     ]),
     html`<h2>Routes</h2>`,
-    table("routes", { data: data?.Routers, error }, [
+    table("routes", { data: data?.Routers, error, tone: (it) => (it.Enabled ? "good" : "bad") }, [
       ["Rule", (it) => it.Rule],
       ["Service", (it) => it.Service, routeOwner],
       ["Entry point", (it) => it.EntryPoint],

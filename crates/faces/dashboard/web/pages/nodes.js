@@ -1,11 +1,12 @@
 // The list of nodes with their capacity, and one node.
 import { useState } from "preact/hooks";
 import { get, isAdmin, post, remove } from "../lib/api.js";
+import { fitAnswer } from "../lib/fit.js";
 import { bytes, count } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { update } from "../lib/specs.js";
-import { nodes, swarm, tasksBy, used } from "../lib/swarm.js";
+import { cpuShare, nodes, swarm, tasksBy, used } from "../lib/swarm.js";
 import {
   badge,
   button,
@@ -20,6 +21,8 @@ import {
   meter,
   missing,
   nodeLink,
+  nodeTone,
+  prose,
   tabs,
   trail,
 } from "../parts/basics.js";
@@ -46,8 +49,12 @@ const COLUMNS = [
     (node) => [nodeLink(node.id), chips(labelLines(node))],
   ],
   ["Role", (it) => (it.Leader ? "leader" : it.Role)],
-  ["Status", (it) => `${it.State} ${it.Availability}`, status],
-  meterColumn("CPU", (it) => used("Cpu", it) / it.Cpus),
+  [
+    "Status",
+    (it) => `${it.State} ${it.Availability}`,
+    (it) => [status(it), it.Problem && html`<small>${prose(it.Problem)}</small>`],
+  ],
+  meterColumn("CPU", cpuShare),
   meterColumn(
     "Reserved CPUs",
     (it) => it.ReservedCpus / it.Cpus,
@@ -124,7 +131,11 @@ export function Nodes({ path: [id, view] }) {
   const node = swarm.Nodes.get(id);
   if (id) return node ? html`<${Node} key=${id} node=${node} view=${view} />` : missing("node");
   const join = button("Add a node", () => ask({ title: "Add a node", body: html`<${Join} />` }));
-  return [heading("Nodes", isAdmin() && join), table("nodes", { data: nodes() }, COLUMNS, actions), html`<${Fit} />`];
+  return [
+    heading("Nodes", isAdmin() && join),
+    table("nodes", { data: nodes(), tone: nodeTone }, COLUMNS, actions),
+    html`<${Fit} />`,
+  ];
 }
 
 function Join() {
@@ -144,24 +155,18 @@ function Join() {
 
 function Fit() {
   const [[cpus, setCpus], [memory, setMemory]] = [useState("1"), useState("1024")];
-  /** @type {(free: number, each: number) => number} */
-  const times = (free, each) => (each > 0 ? Math.max(0, Math.floor(free / each + 1e-9)) : Infinity);
-  const places = nodes()
-    .filter((it) => it.State === "ready" && it.Availability === "active")
-    .map((it) =>
-      Math.min(times(it.Cpus - it.ReservedCpus, +cpus), times(it.Memory - it.ReservedMemory, +memory * 2 ** 20)),
-    );
-  const total = places.reduce((a, b) => a + b, 0);
-  const answer = `There is room for ${count(total, "such task")}, and for ${total - Math.max(0, ...places)} on all nodes but the emptiest.`;
+  const open = nodes()
+    .filter((node) => node.State === "ready" && node.Availability === "active")
+    .map((node) => ({ ...node, UsedMemory: used("Memory", node) || 0 }));
   const number = { type: "number", min: 0, step: "any" };
   return html`
     <section class="card stack">
       <h2>Will it fit?</h2>
       <div class="row">
-        ${field("CPUs to reserve", { ...number, defaultValue: 1, onInput: toValue(setCpus) })}
-        ${field("MiB to reserve", { ...number, defaultValue: 1024, onInput: toValue(setMemory) })}
+        ${field("CPUs per task", { ...number, defaultValue: 1, onInput: toValue(setCpus) })}
+        ${field("Memory per task, in MiB", { ...number, defaultValue: 1024, onInput: toValue(setMemory) })}
       </div>
-      <p aria-live="polite">${total === Infinity ? "A task without a reservation always fits." : answer}</p>
+      <p aria-live="polite">${fitAnswer(open, Number(cpus), Number(memory) * 2 ** 20)}</p>
     </section>`;
 }
 
@@ -171,7 +176,7 @@ function Node({ node, view }) {
   const views = {
     Usage: html`<${UsageCharts} of="node" id=${node.id} />`,
     Tasks: taskTable(tasksBy("Node")(node.id)),
-    Timeline: html`<${Timeline} subject=${node.Name} />`,
+    History: html`<${Timeline} subject=${node.Name} />`,
     Paths: node.Paths.length > 0 && table("paths", { data: node.Paths }, PATH_COLUMNS),
     Inspect: data ? inspection(data) : loading(error),
   };
@@ -179,5 +184,5 @@ function Node({ node, view }) {
     ${trail(link("#/nodes", "Nodes"))} ${heading(node.Name, status(node), actions(node))}
     ${meta(node.Leader ? "leader" : node.Role, node.Address, count(node.Cpus, "CPU"), bytes(node.Memory))}
     ${chips(labelLines(node))}
-    ${failure(node.Problem)} ${tabs(url`#/nodes/${node.id}`, view, views)}`;
+    ${failure(node.Problem)} ${tabs(url`#/nodes/${node.id}`, view, views, { timeline: "history" })}`;
 }

@@ -1,11 +1,24 @@
 // The picture: every node with its tasks, and what is wrong.
 import { useMemo } from "preact/hooks";
 import { get } from "../lib/api.js";
-import { byName, bytes, colour, count, percent } from "../lib/format.js";
+import { byName, bytes, count, percent } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { useLoad } from "../lib/load.js";
-import { nodes, services, stacks, swarm, tasksBy, used } from "../lib/swarm.js";
-import { ago, badge, commas, heading, healthBadge, link, meter, nodeLink, prose } from "../parts/basics.js";
+import { alertTone, cpuShare, nodes, services, stacks, swarm, tasksBy, used } from "../lib/swarm.js";
+import { faultsFirst, isFault, worstFirst } from "../lib/tones.js";
+import {
+  badge,
+  commas,
+  heading,
+  healthBadge,
+  link,
+  meter,
+  nodeLink,
+  nodeTone,
+  prose,
+  taskTone,
+  when,
+} from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
 import { newStackLink, noStacks } from "../stacks/new.js";
 
@@ -15,15 +28,16 @@ const MAX_TILES = 200;
 const MAX_DETAILED_TASKS = 100;
 const MAX_NODES = 256;
 const MAX_PROBLEMS = 5;
-const MAX_STACKS = 6;
-/** @type {Tone[]} */
-const WORST_FIRST = ["bad", "warning", "busy", "good", "idle"];
+/** More stacks are shown if more have a fault. */
+const USUAL_STACKS = 6;
+const MAX_STACKS = 24;
 
 /** @param {PageProps} props */
 export function Overview({ path: [marked = ""] }) {
   const tasksOf = tasksBy("Node");
-  const shown = nodes();
-  if (shown.length > MAX_NODES) shown.sort((a, b) => Number(!a.Problem) - Number(!b.Problem));
+  const shown = faultsFirst(nodes(), nodeTone);
+  const cards = firstStacks();
+  const otherStacks = swarm.Stacks.size - cards.length;
   const hidden = shown.splice(MAX_NODES).length;
   const highlight = html`
     <select aria-label="Highlight" value=${marked} onChange=${toValue((id) => location.replace(url`#/overview/${id}`))}>
@@ -32,9 +46,10 @@ export function Overview({ path: [marked = ""] }) {
     </select>`;
   const waiting = html`<section class="card stack"><h3>Without a node</h3>${tiles(tasksOf(""), marked)}</section>`;
   return html`
-    ${heading("Overview", swarm.Services.size > 0 && newStackLink())} <${Problems} />
+    ${heading("Overview", swarm.Services.size > 0 && newStackLink())} <${Problems} cards=${cards} />
     ${swarm.Services.size === 0 ? noStacks() : totals()}
-    ${swarm.Stacks.size > 0 && html`<h2>Stacks</h2><div class="grid">${stackCards()}</div>`}
+    ${swarm.Stacks.size > 0 && html`<h2>Stacks</h2><div class="grid">${cards.map(stackCard)}</div>`}
+    ${otherStacks > 0 && html`<p>${link("#/stacks", count(otherStacks, "more stack"))}</p>`}
     <div class="row"><h2>Nodes</h2><span class="end">${swarm.Services.size > 0 && highlight}</span></div>
     <div class="grid">
       ${shown.map((node) => card(node, tasksOf(node.id), marked))}
@@ -44,18 +59,24 @@ export function Overview({ path: [marked = ""] }) {
 }
 
 /** @type {(a: { Health: Health }, b: { Health: Health }) => number} */
-const worstFirst = (a, b) => WORST_FIRST.indexOf(a.Health.Tone) - WORST_FIRST.indexOf(b.Health.Tone);
+const byHealth = (a, b) => worstFirst(a.Health.Tone, b.Health.Tone);
 
 /**
- * Counts the objects in each state, the worst first.
+ * Counts the objects in each state, the worst first. All work under way is one count, because a job at work has the
+ * state "running" as a healthy service has.
  * @param {{ Health: Health }[]} objects
  */
 function states(objects) {
-  const all = objects.toSorted(worstFirst).map((object) => object.Health);
-  const counts = [...new Set(all.map((health) => health.State))].map((state) => {
-    const alike = all.filter((health) => health.State === state);
-    return html`<small class=${alike[0].Tone}>${alike.length}\u00a0${state}</small>`;
-  });
+  /** @type {Map<string, { tone: Tone, state: string, total: number }>} */
+  const groups = new Map();
+  for (const { Health } of objects.toSorted(byHealth)) {
+    const [tone, state] = [Health.Tone, Health.Tone === "busy" ? "in progress" : Health.State];
+    const key = `${tone} ${state}`;
+    groups.set(key, { tone, state, total: (groups.get(key)?.total ?? 0) + 1 });
+  }
+  const counts = [...groups.values()].map(
+    ({ tone, state, total }) => html`<small class=${tone}>${total}\u00a0${state}</small>`,
+  );
   return html`<small>${commas(counts)}</small>`;
 }
 
@@ -65,7 +86,7 @@ function totals() {
     <a class="card" href="#/${title.toLowerCase()}"><span class="dim">${title}</span>${icon(shape)}<b>${total}</b>${detail}</a>`;
   /** @type {(total: number, well: number, state: string, tone: Tone) => Content} */
   const share = (total, well, state, tone) =>
-    html`<small class=${well > 0 && "good"}>${well} ${state}${well < total && html`, <small class=${tone}>${total - well} not</small>`}</small>`;
+    html`<small class=${well > 0 && "good"}>${well} ${state}${well < total && html`, <small class=${tone}>${total - well} not ${state}</small>`}</small>`;
   const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length + swarm.UnlistedRunning;
   const tasks = swarm.Tasks.size + swarm.UnlistedTasks;
   const ready = nodes().filter((node) => node.State === "ready").length;
@@ -78,54 +99,64 @@ function totals() {
     </div>`;
 }
 
-function stackCards() {
-  /** @param {StackRow} stack */
-  const card = ({ Name, Health, Revision, Running, Desired, DeployedAt }) => html`
-    <section key=${Name} class="card stack tight">
-      <div class="row"><h3>${link(url`#/stacks/${Name}`, Name)}</h3><span class="end">${healthBadge(Health)}</span></div>
-      <small>${Running} of ${count(Desired, "task")} · ${Revision > 0 && `revision ${Revision} · `}${ago(DeployedAt)}</small>
-      ${Health.Summary && !hasBanner(Name) && html`<small>${prose(Health.Summary)}</small>`}
-    </section>`;
-  return stacks().sort(worstFirst).slice(0, MAX_STACKS).map(card);
+/** The stacks that get a card, the worst first. */
+function firstStacks() {
+  const all = stacks().sort(byHealth);
+  const faults = all.filter((stack) => isFault(stack.Health.Tone)).length;
+  return all.slice(0, Math.min(MAX_STACKS, Math.max(USUAL_STACKS, faults)));
 }
 
-/** @param {string} name */
-const hasAlert = (name) => [...swarm.Alerts.keys()].some((key) => key.split("/")[1] === name);
-/** @param {string} stack */
-const hasBanner = (stack) =>
-  hasAlert(stack) ||
-  [...swarm.Services.values()].some(({ Stack, Name, Failing }) => Stack === stack && (Failing || hasAlert(Name)));
+/** @param {StackRow} stack */
+function stackCard({ Name, Health, Revision, Running, Desired, DeployedAt }) {
+  const tasks = Desired > 0 && `${Running} of ${count(Desired, "task")} · `;
+  return html`
+    <section key=${Name} class="card stack tight stack-card ${Health.Tone}">
+      <div class="row"><h3>${link(url`#/stacks/${Name}`, Name)}</h3><span class="end">${healthBadge(Health)}</span></div>
+      <small>${tasks}${Revision > 0 && `revision ${Revision} · `}${when(DeployedAt)}</small>
+      ${Health.Summary && (isFault(Health.Tone) ? html`<p>${prose(Health.Summary)}</p>` : html`<small>${prose(Health.Summary)}</small>`)}
+    </section>`;
+}
 
-/** Failing services and dead nodes show at once, before they are alerts. */
-function Problems() {
+/**
+ * Banners for the problems that no card of a stack explains. Failing services and dead nodes show at once, before they
+ * are alerts.
+ * @param {{ cards: StackRow[] }} props
+ */
+function Problems({ cards }) {
   /** @type {AlertRow[] | undefined} */
   const rows = useLoad(
     async () => (swarm.Alerts.size > 0 ? get("/skep/alerts") : []),
     [...swarm.Alerts.keys()].join(),
   ).data;
-  /** @type {(text: string, page?: string) => Content} */
-  const linked = (text, page = "#/alerts") => [prose(text), " ", link(page, "Details")];
+  /** @type {(tone: Tone, text: string, page?: string) => { tone: Tone, text: Content }} */
+  const linked = (tone, text, page = "#/alerts") => ({ tone, text: [prose(text), " ", link(page, "Details")] });
+  /** @param {string} service */
+  const isOnCard = (service) =>
+    cards.some(({ Health }) => isFault(Health.Tone) && Health.Summary.startsWith(`${service}: `));
   const failing = services()
-    .filter(({ Failing, Name }) => Failing || swarm.Alerts.has(`task-failing/${Name}`))
-    .map(({ id, Name, Finding, Health }) => [
-      link(url`#/services/${id}`, Name),
-      prose(`: ${Finding?.Says ?? (Health.Summary || Health.State)}`),
-    ]);
+    .filter(({ Failing, Name }) => (Failing || swarm.Alerts.has(`task-failing/${Name}`)) && !isOnCard(Name))
+    .map(({ id, Name, Finding, Health }) => ({
+      tone: alertTone(`task-failing/${Name}`),
+      text: [link(url`#/services/${id}`, Name), prose(`: ${Finding?.Says ?? (Health.Summary || Health.State)}`)],
+    }));
   const alerts = [...swarm.Alerts]
     .filter(([key]) => !/^(task-failing|node-down)/.test(key))
-    .map(([key, text]) => linked(text, rows?.find((row) => row.ID === key)?.Page));
+    .map(([key, text]) => linked(alertTone(key), text, rows?.find((row) => row.ID === key)?.Page));
   const ofNodes = nodes()
     .filter((node) => node.Problem)
-    .map((node) => linked(node.Problem, url`#/nodes/${node.id}`));
-  const all = [...ofNodes, ...alerts, ...failing];
-  if (all.length > MAX_PROBLEMS) all.splice(MAX_PROBLEMS, Infinity, [link("#/alerts", "There are more problems.")]);
-  return all.map((text) => html`<p class="note bad">${text}</p>`);
+    .map((node) => linked("bad", node.Problem, url`#/nodes/${node.id}`));
+  const all = faultsFirst([...ofNodes, ...alerts, ...failing], (problem) => problem.tone);
+  const hidden = all.splice(MAX_PROBLEMS).length;
+  return [
+    all.map(({ tone, text }) => html`<p class="note ${tone}">${text}</p>`),
+    hidden > 0 && html`<p>${link("#/alerts", count(hidden, "more problem"))}</p>`,
+  ];
 }
 
 /** @type {(node: NodeRow, tasks: TaskRow[], marked: string) => Content} */
 function card(node, tasks, marked) {
   const shares = {
-    CPU: used("Cpu", node) / node.Cpus,
+    CPU: cpuShare(node),
     Memory: used("Memory", node) / node.Memory,
     Disk: used("Disk", node) / node.Disk,
   };
@@ -137,6 +168,7 @@ function card(node, tasks, marked) {
         ${badge(node.State)}${node.Availability !== "active" && badge(node.Availability)}
       </div>
       <div class="row">${Object.entries(shares).map(([name, share]) => meter(share, `${name} ${percent(share)}`))}</div>
+      ${node.Problem && html`<p>${prose(node.Problem)}</p>`}
       ${tiles(tasks, marked)}
       ${node.UnlistedTasks > 0 && link(url`#/nodes/${node.id}/tasks`, count(node.UnlistedTasks + tasks.length, "task"))}
     </section>`;
@@ -156,13 +188,13 @@ function Tiles({ tasks, marked }) {
 
 /** @type {(tasks: TaskRow[], marked: string, isDetailed: boolean) => Content} */
 function drawTiles(tasks, marked, isDetailed) {
-  const drawn = tasks
-    .toSorted(byName)
+  const drawn = faultsFirst(tasks.toSorted(byName), taskTone)
     .slice(0, MAX_TILES)
-    .map(({ id, Name, Service, State, Image, Outdated }) => {
-      const classes = `tile ${State === "running" && !Outdated ? "" : "waiting"} ${marked && (Service === marked ? "marked" : "faded")}`;
+    .map((task) => {
+      const { id, Name, Service, State, Image, Outdated } = task;
+      const classes = `tile ${taskTone(task)} ${marked && (Service === marked ? "marked" : "faded")}`;
       return html`
-        <a key=${id} href="#/tasks/${id}" class=${classes} title=${Name} style=${colour(Name.split(".")[0])}>
+        <a key=${id} href="#/tasks/${id}" class=${classes} title=${Name}>
           ${Name}${State === "running" ? Outdated && html`<small>outdated</small>` : html`<small>${State}</small>`}
           ${isDetailed && details(id, Image)}
         </a>`;

@@ -6,7 +6,7 @@ import { useGet } from "../lib/load.js";
 import { services, swarm } from "../lib/swarm.js";
 import { commas, empty, heading, serviceLink, stackLink } from "../parts/basics.js";
 import { action, ask, field, reviewButton } from "../parts/dialog.js";
-import { ageColumn, table } from "../parts/table.js";
+import { table, timeColumn } from "../parts/table.js";
 import { showRollout } from "../stacks/rollout.js";
 
 /** @typedef {"secret" | "config"} Kind */
@@ -71,7 +71,7 @@ const COLUMNS = [
   ["Version", (blob) => blob.Version],
   ["Stack", (blob) => blob.Stack, (blob) => stackLink(blob.Stack)],
   ["Used by", (blob) => blob.Services.join(", "), (blob) => commas(blob.Services.map(serviceLink))],
-  ageColumn("Changed", (blob) => blob.UpdatedAt),
+  timeColumn("Changed", (blob) => blob.UpdatedAt),
 ];
 
 /** @param {{ kind: Kind }} props */

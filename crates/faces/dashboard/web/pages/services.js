@@ -23,27 +23,32 @@ import {
   trail,
 } from "../parts/basics.js";
 import { UsageCharts } from "../parts/charts.js";
-import { stopOrStart } from "../parts/chores.js";
+import { isStopped, stopOrStart } from "../parts/chores.js";
 import { tell } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
+import { pageActions } from "../parts/more.js";
 import { changeImage, promote, removal, restart, rollBack, runNow, scale, setImage } from "../parts/service-actions.js";
 import { useSiteColumn } from "../parts/sites.js";
 import { SpecEditor } from "../parts/spec-editor.js";
 import { sizeColumn, table } from "../parts/table.js";
 import { Timeline } from "../parts/timeline.js";
-import { ServiceTraffic, trafficLink } from "../parts/traffic.js";
+import { ServiceTraffic, TRAFFIC_COLUMN, trafficLine } from "../parts/traffic.js";
 import { ServiceAutomation } from "./automation.js";
 import { TaskHistory, taskTable } from "./tasks.js";
 
-const ACTIONS = [runNow, promote, scale, changeImage, restart, stopOrStart, rollBack, removal];
-const WORKLOAD_ACTIONS = [runNow, scale, restart];
-
-/** @type {Column<ServiceRow>} */
-const TRAFFIC_COLUMN = [
-  "Traffic",
-  ({ id }) => swarm.Traffic.get(id)?.Recent.Requests ?? Number.NaN,
-  ({ id }) => trafficLink(id),
-];
+/**
+ * The main button is the first of these that the service has.
+ * @param {ServiceRow} service
+ */
+function actions(service) {
+  if (service.Owner) return pageActions([runNow(service), scale(service), restart(service)], []);
+  const usual = [runNow, promote, restart, scale, changeImage, rollBack];
+  const ordered = isStopped(service) ? [stopOrStart, ...usual] : [...usual, stopOrStart];
+  return pageActions(
+    ordered.map((draw) => draw(service)),
+    [removal(service)],
+  );
+}
 
 /** @param {PageProps} props */
 export function Services({ path: [id, view] }) {
@@ -55,6 +60,12 @@ export function Services({ path: [id, view] }) {
 /** @param {ServiceRow} service */
 const replicas = ({ Mode, Running, Desired }) =>
   /job|scheduled/.test(Mode) ? "job" : `${Running}/${Desired}${Mode === "global" ? " global" : ""}`;
+
+/** @param {ServiceRow} service */
+const nameCell = ({ id, Name, Image }) => [
+  link(url`#/services/${id}`, Name),
+  html`<small class="image">${Image}</small>`,
+];
 
 /** @param {{ rows: ServiceRow[] }} props */
 export function ServiceTable({ rows }) {
@@ -84,19 +95,20 @@ export function ServiceTable({ rows }) {
   const tasksOf = tasksBy("Service");
   /** @type {Column<ServiceRow>[]} */
   const columns = [
-    ["Name", (service) => service.Name, ({ id, Name }) => link(url`#/services/${id}`, Name)],
+    ["Name", (service) => service.Name, nameCell],
     ["State", (service) => service.Health.State, (service) => healthCell(service.Health)],
     ["Tasks", (it) => it.Running, replicas],
     ...useSiteColumn(rows, (service) => [service]),
-    ...(rows.some(({ id }) => swarm.Traffic.has(id)) ? [TRAFFIC_COLUMN] : []),
+    TRAFFIC_COLUMN,
     ["CPU", (it) => used("Cpu", ...tasksOf(it.id)), (it) => percent(used("Cpu", ...tasksOf(it.id)))],
     sizeColumn("Memory", (it) => used("Memory", ...tasksOf(it.id))),
-    ["Image", (it) => it.Image, (it) => [it.Image, " ", offer(it)]],
+    // The image stands below the name. This column appears only with the result of a check for newer images.
+    ["Image", (it) => it.Image, (it) => offer(it) ?? ""],
     ["Ports", (it) => it.Ports],
   ];
   const none = empty("Boxes", "There are no services.", "Services come from a stack, or from docker service create.");
   return html`
-    ${table("services", { ...newest, data: rows, none }, columns, (it) => mayChange(it.Stack) && [runNow(it), scale(it), restart(it)])}
+    ${table("services", { ...newest, data: rows, none, tone: (it) => it.Health.Tone }, columns, (it) => mayChange(it.Stack) && [runNow(it), scale(it), restart(it)])}
     <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
 }
 
@@ -117,7 +129,6 @@ const allChecks = ({ Checked, NotChecked }) => html`
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack, Owner } = service;
-  const actions = Owner ? WORKLOAD_ACTIONS : ACTIONS;
   /** @type {Explanation | undefined} */
   const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
   const explained = explanation?.Findings ?? [];
@@ -137,22 +148,23 @@ function Service({ service, view }) {
     Logs: html`<${Logs} of="service=${id}" />`,
     Traffic: swarm.Traffic.has(id) && html`<${ServiceTraffic} service=${service} />`,
     Usage: html`<${UsageCharts} of="service" id=${id} subject=${Name} />`,
-    Timeline: html`<${Timeline} subject=${Name} />`,
-    History: html`<${TaskHistory} service=${service} />`,
+    History: html`
+      <h2>Present and earlier tasks</h2><${TaskHistory} service=${service} />
+      <h2>Events</h2><${Timeline} subject=${Name} />`,
     Edit: mayChange(Stack) && !Owner && html`<${SpecEditor} service=${service} />`,
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
-    ${heading(Name, healthBadge(service.Health), mayChange(Stack) && actions.map((draw) => draw(service)))}
-    ${meta(replicas(service), service.Image, service.Ports, trafficLink(id), link(url`#/overview/${id}`, "Show on the nodes"))}
+    ${heading(Name, healthBadge(service.Health), mayChange(Stack) && actions(service))}
+    ${meta(replicas(service), service.Image, service.Ports, trafficLine(id), link(url`#/overview/${id}`, "Show on the nodes"))}
     ${Owner && html`<p class="dim">A Kubernetes object owns it: <code>kubectl edit ${Owner} -n ${Stack}</code></p>`}
     ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
     ${explanation?.Logged && html`<p class="dim">Last errors in the logs:</p><pre>${explanation.Logged.join("\n")}</pre>`}
-    ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
-    ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
-    ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
-    ${explanation?.Past && html`<p class="dim">${explanation.Past.join(" ")}</p>`}
+    ${explanation?.Volumes && html`<p class="dim">${prose(explanation.Volumes.join(" "))}</p>`}
+    ${risks.map((risk) => html`<p class="note">${prose(risk)}</p>`)}
+    ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${prose(warning)}.</p>`)}
+    ${explanation?.Past && html`<div class="dim">${explanation.Past.map((event) => html`<p>${prose(event)}</p>`)}</div>`}
     ${explanation && allChecks(explanation)}
-    ${tabs(url`#/services/${id}`, view ?? (service.Mode === "scheduled" ? "automation" : "tasks"), views)}`;
+    ${tabs(url`#/services/${id}`, view ?? (service.Mode === "scheduled" ? "automation" : "tasks"), views, { timeline: "history" })}`;
 }

@@ -1,26 +1,14 @@
 // The list of stacks, one stack, and the page that creates one.
 import { isOperator, mayChange, remove } from "../lib/api.js";
-import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { services, stacks, swarm } from "../lib/swarm.js";
-import {
-  ago,
-  heading,
-  healthBadge,
-  healthCell,
-  link,
-  loading,
-  meta,
-  missing,
-  prose,
-  tabs,
-  trail,
-} from "../parts/basics.js";
+import { heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail, when } from "../parts/basics.js";
 import { chore, isStopped } from "../parts/chores.js";
 import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
+import { pageActions } from "../parts/more.js";
 import { useSiteColumn } from "../parts/sites.js";
 import { table } from "../parts/table.js";
 import { Timeline } from "../parts/timeline.js";
@@ -28,13 +16,14 @@ import { routeTraffic, trafficTable } from "../parts/traffic.js";
 import { OneOffCommand } from "../stacks/command.js";
 import { EditFiles, NewFiles } from "../stacks/editor.js";
 import { followedBranch, GitForm } from "../stacks/git.js";
-import { History } from "../stacks/history.js";
+import { Revisions } from "../stacks/history.js";
 import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
 import { reviewRedeploy, reviewRollback } from "../stacks/plan.js";
 import { Previews, REMOVES_PREVIEW } from "../stacks/previews.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
+import { Summary } from "../stacks/summary.js";
 import { Variables } from "../stacks/variables.js";
 import { ServiceTable } from "./services.js";
 
@@ -61,9 +50,17 @@ const COLUMNS = [
   ["Name", (stack) => stack.Name, ({ Name }) => link(url`#/stacks/${Name}`, Name)],
   ["State", (stack) => stack.Health.State, (stack) => healthCell(stack.Health)],
   ["Services", (stack) => stack.Services],
-  ["Tasks", (stack) => stack.Running, (stack) => `${stack.Running}/${stack.Desired}`],
+  [
+    "Tasks",
+    (stack) => stack.Running,
+    ({ Running, Desired }) => (Running + Desired > 0 ? `${Running}/${Desired}` : "–"),
+  ],
   ["Revision", (stack) => stack.Revision, ({ Revision, Edited }) => `${Revision || "–"}${Edited ? ", edited" : ""}`],
-  ["Deployed", (stack) => stack.DeployedAt, ({ DeployedAt, Author }) => [ago(DeployedAt), Author && ` by ${Author}`]],
+  [
+    "Deployed",
+    (stack) => stack.DeployedAt,
+    ({ DeployedAt, Author }) => [when(DeployedAt), Author && ` by\u00a0${Author}`],
+  ],
   [
     "Follows",
     (stack) => stack.Git?.URL ?? "",
@@ -78,7 +75,7 @@ function List() {
     heading("Stacks", swarm.Stacks.size > 0 && newStackLink()),
     table(
       "stacks",
-      { data: stacks(), none: noStacks() },
+      { data: stacks(), none: noStacks(), tone: (stack) => stack.Health.Tone },
       COLUMNS.toSpliced(2, 0, ...sites),
       ({ Name }) => mayDeploy(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
     ),
@@ -103,46 +100,90 @@ function removal(name) {
   });
 }
 
+/** The tab that each other name in a URL opens. Links to the tabs of earlier releases have these names. */
+const ALIASES = {
+  traffic: "services",
+  command: "services",
+  timeline: "history",
+  edit: "deploy",
+  git: "deploy",
+  previews: "deploy",
+};
+
+/**
+ * The tab Deploy: the three ways to deploy a stack, each with its own URL.
+ * @type {(stack: StackRow, view?: string) => Content}
+ */
+function deployTab(stack, view) {
+  const { Name, PreviewOf } = stack;
+  const ways = [
+    { path: "edit", title: "Files", content: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />` },
+    { path: "git", title: "Git", content: mayDeploy(Name) && !PreviewOf && html`<${GitForm} stack=${stack} />` },
+    {
+      path: "previews",
+      title: "Previews",
+      content: !isNamespace(Name) && !PreviewOf && html`<${Previews} stack=${Name} />`,
+    },
+  ].filter((way) => way.content);
+  const current = ways.find((way) => way.path === view) ?? ways[0];
+  const links = ways.map(
+    ({ path, title }) =>
+      html`<a href=${url`#/stacks/${Name}/${path}`} aria-current=${path === current.path && "page"}>${title}</a>`,
+  );
+  return current && [html`<nav class="row choices" aria-label="Ways to deploy">${links}</nav>`, current.content];
+}
+
+/**
+ * A stopped stack's main button is Start, and a running stack's is Redeploy.
+ * @type {(stack: StackRow, rollbackTo?: number) => Content}
+ */
+function actions(stack, rollbackTo) {
+  const { Name, Revision } = stack;
+  const start = services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name);
+  const buttons = [
+    isStopped(stack) && start,
+    Revision > 0 && reviewButton("Redeploy", () => reviewRedeploy(Name), Name),
+    !isStopped(stack) && chore("Restart", Name),
+    rollbackTo ? reviewButton("Roll back", () => reviewRollback(Name, rollbackTo), Name) : null,
+    !isStopped(stack) && start,
+    !isStopped(stack) && chore("Stop", Name),
+  ];
+  return pageActions(buttons, [removal(Name)]);
+}
+
 /** @param {{ stack: StackRow, view?: string }} props */
 function Stack({ stack, view }) {
   const { Name, Health, Revision, Git, PreviewOf } = stack;
   /** @type {{ data?: StackDetail, error?: string }} */
   const { data, error } = useGet(url`/skep/stacks/${Name}`, swarm.Index);
-  const rollBack = data?.RollbackTo
-    ? reviewButton("Roll back", () => reviewRollback(Name, data.RollbackTo), Name)
-    : null;
+  const isOverview = !view || view === "overview";
+  const progress = isOverview && rollout(stack);
+  const routes = routeTraffic((service) => service.Stack === Name);
   const views = {
-    Overview: [Git && followedBranch(stack, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
-    Services: html`<${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />`,
+    Overview: [
+      progress,
+      Git && followedBranch(stack, Git),
+      data ? html`<${Picture} detail=${data} />` : loading(error),
+    ],
+    Services: html`
+      <${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />
+      ${routes.length > 0 && [html`<h2>Traffic by route</h2>`, trafficTable(routes)]}
+      ${mayDeploy(Name) && data && html`<${OneOffCommand} stack=${Name} detail=${data} hasFocus=${view === "command"} />`}`,
     Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
-    Traffic: trafficTable(routeTraffic((service) => service.Stack === Name)),
-    Timeline: html`<${Timeline} subject=${Name} />`,
-    History: !isNamespace(Name) && html`<${History} stack=${Name} />`,
+    History: html`
+      ${Revision > 0 && html`<h2>Revisions</h2><${Revisions} stack=${Name} />`}
+      <h2>Events</h2><${Timeline} subject=${Name} />`,
     Variables: mayDeploy(Name) && html`<${Variables} stack=${Name} />`,
-    Command: mayDeploy(Name) && (data ? html`<${OneOffCommand} stack=${Name} detail=${data} />` : loading(error)),
-    Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
-    Git: mayDeploy(Name) && !PreviewOf && html`<${GitForm} stack=${stack} />`,
-    Previews: !isNamespace(Name) && !PreviewOf && html`<${Previews} stack=${Name} />`,
+    Deploy: deployTab(stack, view),
   };
-  const chores = [
-    services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name),
-    !isStopped(stack) && [chore("Restart", Name), chore("Stop", Name)],
-    Revision > 0 && reviewButton("Redeploy", () => reviewRedeploy(Name), Name),
-  ];
   const origin = isNamespace(Name) ? "A Kubernetes namespace: change it with kubectl" : "Made by docker stack deploy";
-  const progress = (!view || view === "overview") && rollout(stack);
-  const isToldByRollout = progress && (stack.Deploying || stack.DeployFailure);
+  const isToldByRollout = Boolean(progress && (stack.Deploying || stack.DeployFailure));
   return html`
     ${trail(link("#/stacks", "Stacks"))}
-    ${heading(Name, healthBadge(Health), mayDeploy(Name) && [...chores, rollBack, removal(Name)])}
-    ${meta(
-      PreviewOf && ["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)],
-      Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : origin,
-      stack.DeployedAt && [ago(stack.DeployedAt), stack.Author && ` by ${stack.Author}`],
-      count(stack.Services, "service"),
-      `${stack.Running} of ${count(stack.Desired, "task")} running`,
-    )}
+    ${heading(Name, healthBadge(Health), mayDeploy(Name) && actions(stack, data?.RollbackTo))}
+    ${PreviewOf && meta(["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)])}
+    ${!Revision && meta(origin)}
+    <${Summary} stack=${stack} detail=${data} hidesReason=${isToldByRollout} isOverview=${isOverview} />
     <${Quota} stack=${Name} />
-    ${Health.Summary && !isToldByRollout && html`<p class="note ${Health.Tone}">${prose(Health.Summary)}</p>`}
-    ${tabs(url`#/stacks/${Name}`, view, { ...views, Overview: [progress, views.Overview] })}`;
+    ${tabs(url`#/stacks/${Name}`, view, views, ALIASES)}`;
 }

@@ -6,7 +6,6 @@ import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm, used } from "../lib/swarm.js";
 import {
-  ago,
   button,
   copyable,
   failure,
@@ -18,14 +17,16 @@ import {
   nodeLink,
   stackLink,
   tabs,
+  taskTone,
   tonedBadge,
   toneOfTask,
   trail,
+  when,
 } from "../parts/basics.js";
 import { UsageCharts } from "../parts/charts.js";
 import { ask } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
-import { ageColumn, sizeColumn, table } from "../parts/table.js";
+import { sizeColumn, table, timeColumn } from "../parts/table.js";
 import { Terminal } from "../parts/terminal.js";
 
 /** @type {Column<TaskRow>[]} */
@@ -40,12 +41,12 @@ const COLUMNS = [
     "State",
     (it) => `${it.State} ${it.Error}`.trim(),
     (it) => [
-      it.Outdated ? tonedBadge(`${it.State}, outdated`, "warning") : tonedBadge(it.State, toneOfTask(it.State)),
+      tonedBadge(it.Outdated ? `${it.State}, outdated` : it.State, taskTone(it)),
       it.Error && html`<small>${it.Error}</small>`,
     ],
   ],
   ["Image", (task) => task.Image],
-  ageColumn("Since", (task) => task.Since),
+  timeColumn("Since", (task) => task.Since),
 ];
 
 /** @type {(title: string, ...fields: (keyof Usage)[]) => Column<TaskRow>} */
@@ -73,7 +74,7 @@ function toRow({ ID, ServiceID, NodeID, Slot, Status, Spec }) {
 export const taskTable = (rows) =>
   table(
     "tasks",
-    { data: rows.sort(byName) },
+    { data: rows.sort(byName), tone: taskTone },
     [
       ...COLUMNS,
       ["CPU", (it) => used("Cpu", it), (it) => percent(used("Cpu", it))],
@@ -99,7 +100,7 @@ export function TaskHistory({ service }) {
 
 /** @param {PageProps} props */
 export function Tasks({ path: [id, view] }) {
-  const note = html`<p class="note">${swarm.UnlistedTasks} tasks are listed only on the pages of their services and nodes.</p>`;
+  const note = html`<p class="note idle">${swarm.UnlistedTasks} more tasks are listed only on the pages of their services and nodes.</p>`;
   const listed = (swarm.Tasks.size > 0 || swarm.UnlistedTasks === 0) && taskTable([...swarm.Tasks.values()]);
   return id
     ? html`<${Task} key=${id} id=${id} view=${view} />`
@@ -132,7 +133,12 @@ function PodContainers({ task, containers }) {
   ];
   const data = containers.map((row) => ({ ...row, id: row.ID }));
   return [
-    table("containers", { data }, columns, (row) => mayEnter(task) && button("Terminal", () => enter(row.ID))),
+    table(
+      "containers",
+      { data, tone: (row) => row.Tone },
+      columns,
+      (row) => mayEnter(task) && button("Terminal", () => enter(row.ID)),
+    ),
     entered && html`<${Terminal} key=${entered} node=${task.Node} container=${entered} />`,
   ];
 }
@@ -154,6 +160,6 @@ function Task({ id, view }) {
   return html`
     ${trail(stackLink(service?.Stack), service && link(url`#/services/${service.id}`, service.Name))}
     ${heading(task.Name, tonedBadge(task.State, toneOfTask(task.State)), mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
-    ${meta(task.Pod && `pod ${task.Pod}`, nodeLink(task.Node), task.Image, ago(task.Since))}
+    ${meta(task.Pod && `pod ${task.Pod}`, nodeLink(task.Node), task.Image, when(task.Since))}
     ${failure(task.Error)} ${tabs(url`#/tasks/${id}`, view, views)}`;
 }

@@ -5,7 +5,7 @@ import { html, url } from "../lib/html.js";
 import { reloadAll, useGet, useNodes } from "../lib/load.js";
 import { button, heading, link, nodeLink } from "../parts/basics.js";
 import { action, field } from "../parts/dialog.js";
-import { dateColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
+import { NODE_COLUMN, sizeColumn, table, timeColumn } from "../parts/table.js";
 import { Home, homeTable } from "./homes.js";
 
 /** @param {string[]} path */
@@ -32,7 +32,7 @@ const List = () => [
       NODE_COLUMN,
       ["Driver", (it) => it.Driver],
       ["Stack", (it) => it.Labels?.[STACK_LABEL]],
-      dateColumn("Created", (it) => it.CreatedAt),
+      timeColumn("Created", (it) => it.CreatedAt),
     ],
   ),
 ];
@@ -64,7 +64,7 @@ function Files({ path }) {
       ["Name", (it) => it.Name, name],
       ["Type", (it) => it.Type],
       sizeColumn("Size", (it) => (it.Type === "file" ? it.Size : Number.NaN)),
-      dateColumn("Modified", (it) => it.ModifiedAt),
+      timeColumn("Modified", (it) => it.ModifiedAt),
     ]),
   ];
 }

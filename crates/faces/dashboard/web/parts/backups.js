@@ -1,14 +1,14 @@
 // The backups of a volume or of the swarm's state: their state, their snapshots, and the actions that begin a run.
 import { useState } from "preact/hooks";
 import { isAdmin, post, withSession } from "../lib/api.js";
-import { age, bytes, date } from "../lib/format.js";
+import { bytes, date } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { nodes } from "../lib/swarm.js";
-import { badge, button, facts, failure, progressBar } from "./basics.js";
+import { badge, button, facts, failure, progressBar, prose, when } from "./basics.js";
 import { action, ask, field } from "./dialog.js";
 import { sentences } from "./previews.js";
-import { dateColumn, sizeColumn, table } from "./table.js";
+import { sizeColumn, table, timeColumn } from "./table.js";
 
 export const RUNS = "/skep/backup-runs";
 /** Name of the swarm's state among the volumes of a target. */
@@ -22,27 +22,31 @@ export const jobBar = (job) => job && progressBar(job.DoneBytes, job.TotalBytes,
 
 /** @param {BackupRow} backup */
 export const lastBackup = ({ LastGood, Failing, State }) => [
-  LastGood ? `${age(LastGood.Moment)} ago ` : "never ",
+  LastGood ? when(LastGood.Moment) : "never",
+  " ",
   Failing && badge(State, "failed"),
 ];
 
 /** @param {FailedBackup | null} failed */
 const describeFailure = (failed) =>
-  failed &&
-  `${date(failed.At)}, attempt ${failed.Attempts}: ${failed.Reason}` +
-    (failed.RetryAt && ` (next attempt: ${date(failed.RetryAt)})`);
+  failed && [
+    when(failed.At),
+    prose(`, attempt ${failed.Attempts}: ${failed.Reason}`),
+    failed.RetryAt && [" (next attempt ", when(failed.RetryAt), ")"],
+  ];
 
 /** @param {BackupRow} backup */
 export const backupState = ({ Failing, Summary, Schedule, NextDue, LastGood, Failure, TriedAt, UpkeepFailure }) => [
-  html`<p class=${Failing ? "note bad" : ""}>${Summary}</p>`,
+  html`<p class=${Failing ? "note bad" : ""}>${prose(Summary)}</p>`,
   facts({
     Schedule: Schedule || "none",
-    "Next backup": date(NextDue),
-    "Last backup":
-      LastGood &&
-      `${date(LastGood.Moment)}, snapshot ${shortId(LastGood)} (${LastGood.Consistency}, ${bytes(LastGood.Bytes)})`,
+    "Next backup": when(NextDue),
+    "Last backup": LastGood && [
+      when(LastGood.Moment),
+      `, snapshot ${shortId(LastGood)} (${LastGood.Consistency}, ${bytes(LastGood.Bytes)})`,
+    ],
     "Failed backup": describeFailure(Failure),
-    "Test restore": date(TriedAt),
+    "Test restore": when(TriedAt),
     "Failed upkeep": describeFailure(UpkeepFailure),
   }),
 ];
@@ -101,7 +105,7 @@ function Files({ snapshot, second }) {
   const columns = [
     ["Path", (file) => file.Path, link],
     sizeColumn("Size", (file) => file.Bytes),
-    dateColumn("Modified", (file) => file.Modified),
+    timeColumn("Modified", (file) => file.Modified),
   ];
   return [
     folder && button("Up", () => setFolder(folder.split("/").slice(0, -1).join("/"))),
@@ -122,6 +126,7 @@ function restoreAction(snapshot, second) {
   const object = `${snapshot.Volume} from ${shortId(snapshot)}`;
   const title = `Restore ${object}`;
   const form = html`
+    <p>The snapshot has the data of ${date(snapshot.Moment)}.</p>
     ${field("New name", { required: false, placeholder: "none: replace the volume's data" })}
     <label>Node
       <select name="Node">
@@ -153,7 +158,7 @@ export function Snapshots({ query, trigger, second = false }) {
   const columns = [
     ["ID", shortId],
     ["Volume", (snapshot) => snapshot.Volume],
-    dateColumn("Time", (snapshot) => snapshot.Moment),
+    timeColumn("Time", (snapshot) => snapshot.Moment),
     ["Consistency", (snapshot) => snapshot.Consistency],
     sizeColumn("Size", (snapshot) => snapshot.Bytes),
     ["Files", (snapshot) => snapshot.Files],
@@ -194,7 +199,7 @@ export function Runs({ volume, trigger }) {
     .flatMap((run) => run.Jobs.map((job) => ({ ...job, id: `${run.ID} ${job.Volume}`, CreatedAt: run.CreatedAt })))
     .filter((job) => !volume || job.Volume === volume);
   return table("recent runs", { data: jobs, error }, [
-    dateColumn("Begun", (job) => job.CreatedAt),
+    timeColumn("Begun", (job) => job.CreatedAt),
     ["Kind", (job) => job.Kind],
     ["Volume", (job) => (job.Volume === SWARM_STATE ? "the swarm's state" : job.Volume)],
     ["State", (job) => job.State, (job) => badge(job.State, job.State === "done" ? "complete" : job.State)],

@@ -1,5 +1,5 @@
 // Small pieces that most pages have.
-import { age, date, percent } from "../lib/format.js";
+import { date, percent, relative, withoutAcmeCodes } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { swarm } from "../lib/swarm.js";
 import { icon } from "./icons.js";
@@ -24,15 +24,40 @@ export const meta = (...parts) =>
   html`<p class="row meta">${parts.filter(Boolean).map((part) => html`<span>${part}</span>`)}</p>`;
 /** @param {Content[]} items */
 export const commas = (items) => items.map((item, at) => [at > 0 && ", ", item]);
-/** @param {string} time */
-export const ago = (time) => time && html`<time datetime=${time} title=${date(time)}>${age(time)} ago</time>`;
 /**
- * Sets a message of the daemon: commands between backticks, and a file's line with its caret, get a fixed width.
+ * A time in the form that all pages use: its distance from now, with the exact time as a tooltip.
+ * @param {string} time
+ */
+export const when = (time) => time && html`<time datetime=${time} title=${date(time)}>${relative(time)}</time>`;
+
+/** An RFC 3339 time in a sentence, with the "at" or "until" before it. */
+const TIME_IN_TEXT = /((?:\bat |\buntil )?\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/;
+
+/**
+ * Turns "at TIME" into "in 3 hours", and "until TIME" into "for another 3 hours".
+ * @param {string} phrase
+ */
+function timeInWords(phrase) {
+  const time = phrase.slice(phrase.indexOf(" ") + 1);
+  if (Number.isNaN(Date.parse(time))) return phrase;
+  if (!phrase.startsWith("until")) return when(time);
+  const words = `until ${relative(time)}`.replace("until in", "for another");
+  return html`<time datetime=${time} title=${date(time)}>${words}</time>`;
+}
+
+/** @param {string} text */
+const withTimes = (text) => text.split(TIME_IN_TEXT).map((part, at) => (at % 2 ? timeInWords(part) : part));
+
+/**
+ * Formats a message of the daemon. Commands between backticks, and a file's line with its caret, get a fixed width.
+ * Times get the form of `when`, and the codes of a certificate authority are left out.
  * @param {string} text
  */
 export function prose(text) {
   const [, words, excerpt] = text.match(/^(.*?)(?:\n( \d+ \| .*))?$/s) ?? [];
-  const parts = words.split(/`([^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+  const parts = withoutAcmeCodes(words)
+    .split(/`([^`]+)`/)
+    .map((part, at) => (at % 2 ? html`<code>${part}</code>` : withTimes(part)));
   return [parts, excerpt && html`<code class="excerpt">${excerpt}</code>`];
 }
 
@@ -63,8 +88,11 @@ export const primaryLink = (href, name, text) => html`<a class="button primary" 
 export const empty = (name, title, advice, action) => html`
   <div class="card stack empty">${icon(name)}<b>${title}</b>${advice && html`<p class="dim">${advice}</p>`}${action}</div>`;
 
-/** @param {string} state of a task, node, container or volume */
-function toneOf(state) {
+/**
+ * @param {string} state of a task, node, container or volume
+ * @returns {Tone}
+ */
+export function toneOf(state) {
   if (/^(running|ready|active|complete)$/.test(state)) return "good";
   if (/^(down|failed|rejected|dead)$/.test(state)) return "bad";
   if (/^(new|assigned|accepted|preparing|starting|stopping|moving)$/.test(state)) return "busy";
@@ -77,7 +105,17 @@ function toneOf(state) {
  */
 export const toneOfTask = (state) => (state === "ready" ? "busy" : toneOf(state));
 
-/** @type {(text: string, tone: Tone) => Content} */
+/**
+ * An outdated task still runs an older spec than its service has.
+ * @type {(task: TaskRow) => Tone}
+ */
+export const taskTone = ({ State, Outdated }) => (Outdated ? "warning" : toneOfTask(State));
+
+/** @type {(node: NodeRow) => Tone} */
+export const nodeTone = ({ Problem, State, Availability }) =>
+  Problem ? "bad" : toneOf(State === "ready" ? Availability : State);
+
+/** @type {(text: Content, tone: Tone) => Content} */
 export const tonedBadge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;
 
 /**
@@ -99,13 +137,16 @@ export const healthCell = (health) => [
 export const chips = (texts) =>
   texts.length > 0 && html`<div class="chips">${texts.map((text) => html`<span class="chip">${text}</span>`)}</div>`;
 
+/** From this share on, a gauge warns. */
+export const NEARLY_FULL = 0.9;
+
 /**
  * @param {number} share
  * @param {string} text says the same as the bar
  */
 export function meter(share, text = percent(share)) {
   const style = { "--share": `${100 * share || 0}%` };
-  return html`<span class=${share >= 0.9 ? "meter full" : "meter"} style=${style}>${text}</span>`;
+  return html`<span class=${share >= NEARLY_FULL ? "meter full" : "meter"} style=${style}>${text}</span>`;
 }
 
 /** @type {(done: number, total: number | null, text: string) => Content} */
@@ -123,10 +164,12 @@ export function facts(values) {
  * @param {string} base
  * @param {string | undefined} chosen
  * @param {Record<string, Content>} views by title; those without content are left out
+ * @param {Record<string, string>} [aliases] the view that each other name in a URL opens
  */
-export function tabs(base, chosen, views) {
+export function tabs(base, chosen, views, aliases = {}) {
   const titles = Object.keys(views).filter((title) => views[title]);
-  const current = titles.find((title) => title.toLowerCase() === chosen) ?? titles[0];
+  const wanted = aliases[chosen ?? ""] ?? chosen;
+  const current = titles.find((title) => title.toLowerCase() === wanted) ?? titles[0];
   const links = titles.map(
     (it) => html`<a key=${it} href="${base}/${it.toLowerCase()}" aria-current=${it === current && "page"}>${it}</a>`,
   );

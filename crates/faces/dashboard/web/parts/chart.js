@@ -13,8 +13,8 @@ import { momentUrl, secondOf } from "./timeline.js";
  * @typedef {import("uplot")} Drawing
  */
 
-/** They suit both themes. */
-const COLOURS = ["#c98500", "#3d8be0"];
+/** Violet and grey suit both themes, and neither stands for a fault. */
+const COLOURS = ["#8468e8", "#8a8d93"];
 const HEIGHT = 170;
 const CLICK_REACH_PIXELS = 3;
 /** The number of points by which each key moves. */

@@ -1,15 +1,15 @@
 // The charts of usage and of traffic over the last hour, day or month.
-import { bytes, date, latency, percent, rate } from "../lib/format.js";
+import { bytes, latency, percent, rate } from "../lib/format.js";
 import { html, redraw, url } from "../lib/html.js";
 import { useGet, useLoad, useTick } from "../lib/load.js";
 import { withQuery } from "../lib/place.js";
-import { link, loading } from "./basics.js";
+import { link, loading, prose, when } from "./basics.js";
 import { Chart } from "./chart.js";
 import { momentUrl, secondOf } from "./timeline.js";
 
 /** @typedef {import("./chart.js").Kind} Kind */
 
-/** @type {(...names: (keyof Usage | keyof Rates)[]) => Kind["lines"]} */
+/** @type {(...names: (keyof Usage)[]) => Kind["lines"]} */
 const fields = (...names) => names.map((label) => ({ label, value: (point) => point[label] }));
 
 /** @type {Kind[]} */
@@ -23,12 +23,14 @@ const USAGE = [
 const NODE_USAGE = [...USAGE, { title: "Disk space", lines: fields("Disk"), format: bytes, floor: 1024 }];
 /** @param {Rates} rates */
 const meanLatency = ({ Requests, Seconds }) => (Requests > 0 ? Seconds / Requests : null);
+/** @type {(label: keyof Rates) => Kind["lines"]} */
+const perMinute = (label) => [{ label, value: (point) => 60 * point[label] }];
 /** @type {Kind[]} */
 const TRAFFIC = [
-  { title: "Requests", lines: fields("Requests"), format: rate, floor: 0.1 },
-  { title: "Errors", lines: fields("Errors"), format: rate, floor: 0.1 },
+  { title: "Requests", lines: perMinute("Requests"), format: rate, floor: 5 },
+  { title: "Errors", lines: perMinute("Errors"), format: rate, floor: 5 },
   { title: "Mean latency", lines: [{ label: "Latency", value: meanLatency }], format: latency, floor: 0.005 },
-  { title: "Refused, as with 404", lines: fields("Refused"), format: rate, floor: 0.1 },
+  { title: "Refused, as with 404", lines: perMinute("Refused"), format: rate, floor: 5 },
 ];
 
 const RANGES = [
@@ -90,7 +92,7 @@ function deployLegend(deploys, subject) {
   const line = (deploy) => html`
     <p class="sentence">
       <span class="dot ${deploy.Tone}" />
-      <span>${link(momentUrl(subject, secondOf(deploy)), date(deploy.Time))} ${deploy.Text}</span>
+      <span>${link(momentUrl(subject, secondOf(deploy)), when(deploy.Time))}: ${prose(deploy.Text)}</span>
     </p>`;
   return html`
     <div class="stack tight deploys">

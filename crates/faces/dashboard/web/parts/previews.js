@@ -2,11 +2,11 @@
 import { post } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { useLoad } from "../lib/load.js";
-import { loading } from "./basics.js";
+import { loading, prose } from "./basics.js";
 import { action } from "./dialog.js";
 
 /** @param {string[]} texts */
-export const sentences = (texts) => texts.map((text) => html`<p>${text}</p>`);
+export const sentences = (texts) => texts.map((text) => html`<p>${prose(text)}</p>`);
 
 /** @param {{ dryRun: () => Promise<{ Consequences: string[] }> }} props */
 export function Consequences({ dryRun }) {

@@ -1,16 +1,39 @@
 // All data of the swarm, with what a loss of all hosts would cost now.
 import { isAdmin, isOperator, post } from "../lib/api.js";
-import { html } from "../lib/html.js";
+import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { badge } from "./basics.js";
+import { link, prose, tonedBadge } from "./basics.js";
 import { action, field } from "./dialog.js";
 import { Consequences } from "./previews.js";
-import { dateColumn, table } from "./table.js";
+import { table, timeColumn } from "./table.js";
 
 const END_REHEARSAL = "/skep/recovery/end-rehearsal";
-/** @type {Record<string, string>} the state whose colour each word has */
-const STATES = { unprotected: "failed", failing: "failed", protected: "running" };
+/**
+ * The colour of each level of protection, and the answer that a stack's page gives for it.
+ * @type {Record<string, { tone: Tone, answer: string } | undefined>}
+ */
+export const PROTECTIONS = {
+  unprotected: { tone: "bad", answer: "Not backed up" },
+  failing: { tone: "bad", answer: "Backups are failing" },
+  pending: { tone: "warning", answer: "Backup pending" },
+  off: { tone: "idle", answer: "Backups are switched off" },
+  protected: { tone: "good", answer: "Backed up" },
+};
+
+/** @param {DataRow} row */
+function protection({ Protection: level, Note }) {
+  return [tonedBadge(level, PROTECTIONS[level]?.tone ?? "warning"), Note && html`<small>${prose(Note)}</small>`];
+}
+
+/**
+ * The target keeps the swarm's state and its images under names that begin with an underscore.
+ * @param {DataRow} row
+ */
+function dataName({ Name, Kind }) {
+  if (swarm.Volumes.has(Name)) return link(url`#/volumes/${Name}`, Name);
+  return html`<b>${Kind === "state" ? "The swarm's state" : Name.replace(/^_images\b/, "Images")}</b>`;
+}
 
 /** @param {{ Name: string }} volume */
 export function policyAction({ Name }) {
@@ -30,19 +53,18 @@ export function Protection({ trigger }) {
   const { data, error } = useGet("/skep/backup-status", trigger);
   /** @type {Column<DataRow>[]} */
   const columns = [
-    ["Name", (row) => row.Name],
+    ["Name", (row) => row.Name, dataName],
     ["Kind", (row) => row.Kind],
-    ["Protection", (row) => row.Protection, (row) => badge(row.Protection, STATES[row.Protection])],
+    ["Protection", (row) => `${row.Protection} ${row.Note}`.trim(), protection],
     ["Schedule", (row) => row.Schedule],
-    dateColumn("Last backup", (row) => row.LastBackup),
-    dateColumn("Test restore", (row) => row.TriedAt),
+    timeColumn("Last backup", (row) => row.LastBackup),
+    timeColumn("Test restore", (row) => row.TriedAt),
     ["Would lose", (row) => row.WouldLose],
-    ["Note", (row) => row.Note],
   ];
   const preview = html`<${Consequences} dryRun=${() => post(`${END_REHEARSAL}?dryRun=1`)} />`;
   const rows = data?.Data.map((row, id) => ({ ...row, id }));
   return [
-    data?.Notes.map((note) => html`<p class="note">${note}</p>`),
+    data?.Notes.map((note) => html`<p class="note">${prose(note)}</p>`),
     data?.Rehearsal && isAdmin() && action("End the rehearsal", "of this swarm", preview, () => post(END_REHEARSAL)),
     table("data", { data: rows, error }, columns, isOperator() ? policyAction : undefined),
   ];

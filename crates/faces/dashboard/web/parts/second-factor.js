@@ -5,7 +5,7 @@ import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
 import { copyable } from "./basics.js";
 import { action, ask, field } from "./dialog.js";
-import { dateColumn, table } from "./table.js";
+import { table, timeColumn } from "./table.js";
 
 /** Width of the light border that scanners need, in squares. */
 const BORDER = 4;
@@ -49,8 +49,8 @@ export const showRecoveryCodes = (codes) =>
 const COLUMNS = [
   ["User", (it) => `${it.User}${it.Current ? " (this session)" : ""}`],
   ["Address", (it) => it.Address],
-  dateColumn("Created", (it) => it.CreatedAt),
-  dateColumn("Expires", (it) => it.ExpiresAt),
+  timeColumn("Created", (it) => it.CreatedAt),
+  timeColumn("Expires", (it) => it.ExpiresAt),
   ["Browser", (it) => it.Browser],
 ];
 

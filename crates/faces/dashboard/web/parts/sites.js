@@ -26,7 +26,10 @@ export function useSiteColumn(rows, servicesOf) {
   /** @param {T} row */
   const urls = (row) => [...new Set(servicesOf(row).flatMap(({ Name }) => sites.get(Name) ?? []))];
   /** @param {string[]} all */
-  const links = (all) => [commas(all.slice(0, MAX_LINKS).map(visit)), all.length > MAX_LINKS && ", …"];
+  const links = (all) => [
+    commas(all.slice(0, MAX_LINKS).map(visit)),
+    all.length > MAX_LINKS && ` and ${all.length - MAX_LINKS} more`,
+  ];
   return rows.some((row) => urls(row).length > 0)
     ? [["URL", (row) => urls(row).join(" "), (row) => links(urls(row))]]
     : [];

@@ -1,8 +1,9 @@
 // The table of all lists: it filters, sorts, exports CSV, and draws a hundred rows at a time.
 import { useLayoutEffect, useState } from "preact/hooks";
-import { bytes, compare, csv, date } from "../lib/format.js";
+import { bytes, compare, count, csv } from "../lib/format.js";
 import { html, redraw, toValue } from "../lib/html.js";
-import { ago, button, failure, loading, nodeLink } from "./basics.js";
+import { faultsFirst } from "../lib/tones.js";
+import { button, failure, loading, nodeLink, when } from "./basics.js";
 
 const PAGE_ROWS = 100;
 
@@ -21,29 +22,33 @@ export function presetFilter(hash, text) {
 }
 
 /**
+ * Until the user sorts by a column, rows whose `tone` is a fault come first.
  * @template T
  * @param {string} name
- * @param {{ data?: T[], error?: string, none?: Content }} rows `none` is shown if there are no rows
+ * @param {{ data?: T[], error?: string, none?: Content, tone?: (row: T) => Tone | undefined }} rows `none` is shown if
+ *   there are no rows
  * @param {Column<T>[]} columns
  * @param {(row: T) => Content} [actions]
  */
-export function table(name, { data, error, none }, columns, actions) {
+export function table(name, { data, error, none, tone }, columns, actions) {
   if (!data) return loading(error);
-  const list = html`<${Table} key=${name} ...${{ name, rows: data, columns, actions }} />`;
+  const rows = tone ? faultsFirst(data, tone) : data;
+  const list = html`<${Table} key=${name} ...${{ name, rows, columns, actions }} />`;
   return [failure(error), data.length > 0 ? list : (none ?? html`<p class="card dim">There are no ${name}.</p>`)];
 }
 
 /** @type {<T>(title: string, value: (row: T) => number) => Column<T>} */
 export const sizeColumn = (title, value) => [title, value, (row) => bytes(value(row))];
 /** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
-export const dateColumn = (title, value) => [title, value, (row) => date(value(row))];
-/** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
-export const ageColumn = (title, value) => [title, value, (row) => ago(value(row))];
+export const timeColumn = (title, value) => [title, value, (row) => when(value(row))];
 /** @type {Column<Json>} */
 export const NODE_COLUMN = ["Node", (it) => it.node.Name, (it) => nodeLink(it.node.id)];
 
 /** @type {(a: string | number, b: string | number) => number} */
 const order = (a, b) => (typeof a === "number" ? (a || 0) - (Number(b) || 0) : compare(a, String(b)));
+
+/** @type {(column: Column<Json>, row: Json) => boolean} */
+const hasContent = ([, value, show], row) => [show?.(row) ?? value(row)].flat(2).some((part) => part || part === 0);
 
 /** @type {(name: string, rows: (string | number)[][]) => void} */
 function download(name, rows) {
@@ -68,8 +73,10 @@ function Table({ name, rows, columns, actions }) {
   if (sorted >= 0) found.sort((a, b) => direction * order(a.values[sorted], b.values[sorted]));
 
   const titles = columns.map(([title]) => title);
-  const head = titles.map(
-    (title, at) => html`
+  // A column that is empty in every row would only take room from the others. The CSV keeps it.
+  const drawn = [...columns.entries()].filter(([, column]) => rows.some((row) => hasContent(column, row)));
+  const head = drawn.map(
+    ([at, [title]]) => html`
       <th scope="col" aria-sort=${at === sorted ? (direction > 0 ? "ascending" : "descending") : null}>
         ${button(title, () => setSort([at, at === sorted ? -direction : 1]))}
       </th>`,
@@ -77,7 +84,7 @@ function Table({ name, rows, columns, actions }) {
   const body = found.slice(0, limit).map(
     ({ row, values }) => html`
       <tr key=${row.id || row.ID}>
-        ${columns.map(([title, , show], at) => html`<td data-title=${title}>${show?.(row) ?? values[at]}</td>`)}
+        ${drawn.map(([at, [title, , show]]) => html`<td data-title=${title}>${show?.(row) ?? values[at]}</td>`)}
         ${actions && html`<td><div class="row">${actions(row)}</div></td>`}
       </tr>`,
   );
@@ -87,7 +94,7 @@ function Table({ name, rows, columns, actions }) {
         value=${filter} onInput=${toValue(setFilter)} />
       <select class="order" aria-label="Sort ${name}" value=${sorted} onChange=${toValue((at) => setSort([Number(at), 1]))}>
         <option value="-1">Sort</option>
-        ${titles.map((title, at) => html`<option value=${at}>${title}</option>`)}
+        ${drawn.map(([at, [title]]) => html`<option value=${at}>${title}</option>`)}
       </select>
       <span class="dim">${found.length} of ${rows.length}</span>
       <span class="end">${button("CSV", () => download(name, [titles, ...found.map((it) => it.values)]), `of ${name}`)}</span>
@@ -99,5 +106,5 @@ function Table({ name, rows, columns, actions }) {
       </table>
       ${found.length === 0 && html`<p class="dim">No row has this text.</p>`}
     </div>
-    ${found.length > limit && html`<p>${button("Show more", () => setLimit(limit * 2))}</p>`}`;
+    ${found.length > limit && html`<p class="row">${button("Show more", () => setLimit(limit * 2))}<span class="dim">${count(found.length - limit, "more row")}</span></p>`}`;
 }

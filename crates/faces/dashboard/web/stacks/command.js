@@ -9,8 +9,11 @@ import { Logs } from "../parts/logs.js";
 /** The swarm forgets a run at its end, so the log says how that was. */
 const WITH_EXIT_CODE = 'sh -c "$0"; code=$?; echo "The command ended with $code."; exit $code';
 
-/** @param {{ stack: string, detail: StackDetail }} props */
-export function OneOffCommand({ stack, detail }) {
+/** @param {HTMLElement | null} input */
+const focus = (input) => input?.focus();
+
+/** @param {{ stack: string, detail: StackDetail, hasFocus: boolean }} props */
+export function OneOffCommand({ stack, detail, hasFocus }) {
   const [name, setName] = useState("");
   /** @param {Json} values */
   async function run({ Service, Command }) {
@@ -19,10 +22,11 @@ export function OneOffCommand({ stack, detail }) {
   }
   const choices = detail.Services.map(({ ShortName }) => html`<option>${ShortName}</option>`);
   return html`
+    <h2>Run a command</h2>
     <${Form} verb="Run" run=${run}>
       <div class="pair">
         ${field("Service", { children: choices }, "select")}
-        ${field("Command", { spellcheck: false, placeholder: "./manage.py clearsessions" })}
+        ${field("Command", { spellcheck: false, placeholder: "./manage.py clearsessions", ref: hasFocus ? focus : null })}
       </div>
       <p class="dim">
         A shell runs it in a new task with the service's image, variables and volumes, also if you leave this page.

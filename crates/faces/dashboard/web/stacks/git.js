@@ -74,5 +74,5 @@ export function followedBranch(
       <span class="row end">${actions}</span>
     </div>
     ${!Health.Summary.includes(problem) && failure(problem)}
-    ${problem && html`<p>${link(url`#/stacks/${stack}/timeline`, "Output of its builds")}</p>`}`;
+    ${problem && html`<p>${link(url`#/stacks/${stack}/history?kind=build`, "Output of its builds")}</p>`}`;
 }

@@ -1,13 +1,17 @@
 // A stack's revisions, the differences between two of them, and their files.
 import { useState } from "preact/hooks";
 import { mayChange } from "../lib/api.js";
+import { count } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { ago, button, empty, healthBadge, loading, tonedBadge } from "../parts/basics.js";
+import { button, healthBadge, loading, prose, tonedBadge, when } from "../parts/basics.js";
 import { ask, reviewButton } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
 import { reviewRollback, servicePlans } from "./plan.js";
+
+/** More revisions would push the events below them out of sight. */
+const FIRST_REVISIONS = 4;
 
 /** @param {{ stack: string, from: number, to: number }} props */
 function FileChanges({ stack, from, to }) {
@@ -40,16 +44,11 @@ function Changes({ stack, revision, all }) {
 }
 
 /** @param {{ stack: string }} props */
-export function History({ stack }) {
+export function Revisions({ stack }) {
+  const [showsAll, setShowsAll] = useState(false);
   /** @type {{ data?: RevisionRow[], error?: string }} */
   const { data, error } = useGet(url`/skep/stacks/${stack}/history`, swarm.Index);
   if (!data) return loading(error);
-  if (data.length === 0)
-    return empty(
-      "Layers",
-      "This stack has no revisions.",
-      "They begin with its first deploy from here or by skep deploy.",
-    );
 
   /** @param {RevisionRow} revision */
   const entry = (revision) => {
@@ -68,9 +67,9 @@ export function History({ stack }) {
           <div class="row">
             <b>${Description}</b>${healthBadge(Outcome)}${Current && tonedBadge("current", "idle")}
           </div>
-          ${Outcome.Tone !== "good" && Outcome.Summary && html`<p>${Outcome.Summary}</p>`}
+          ${Outcome.Tone !== "good" && Outcome.Summary && html`<p>${prose(Outcome.Summary)}</p>`}
           <small>
-            ${ago(revision.CreatedAt)}${Author && ` by ${Author}`}${Commit && ` · commit ${Commit.slice(0, 8)}`}
+            ${when(revision.CreatedAt)}${Author && ` by ${Author}`}${Commit && ` · commit ${Commit.slice(0, 8)}`}
             ${Changed.length > 0 && ` · changed ${Changed.join(", ")}`}
           </small>
         </div>
@@ -80,5 +79,9 @@ export function History({ stack }) {
         </div>
       </li>`;
   };
-  return html`<ol class="card list history" aria-label="Revisions">${data.toReversed().map(entry)}</ol>`;
+  const shown = showsAll ? data : data.slice(-FIRST_REVISIONS);
+  const older = data.length - shown.length;
+  return html`
+    <ol class="card list history" aria-label="Revisions">${shown.toReversed().map(entry)}</ol>
+    ${older > 0 && html`<p>${button(`Show ${count(older, "older revision")}`, () => setShowsAll(true))}</p>`}`;
 }

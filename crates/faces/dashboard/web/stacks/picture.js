@@ -3,9 +3,10 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { byName, bytes, percent } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { swarm, tasksBy, used } from "../lib/swarm.js";
-import { healthBadge, link, toneOfTask } from "../parts/basics.js";
+import { faultsFirst } from "../lib/tones.js";
+import { healthBadge, link, prose, taskTone } from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
-import { trafficLink } from "../parts/traffic.js";
+import { trafficLine } from "../parts/traffic.js";
 import { layOut } from "./layout.js";
 
 const MAX_DOTS = 24;
@@ -20,7 +21,7 @@ const strip = (name, content, tone = "") => html`<li class=${tone}>${icon(name)}
 /** @param {StackMember["Routes"][0]} route */
 function routeStrip({ Rule, URL, Problem }) {
   const site = html`<a href=${URL} target="_blank" rel="noreferrer">${URL.replace(/^https:\/\/|\/$/g, "")}</a>`;
-  return strip("Globe", [URL ? site : Rule, Problem && html`<small>${Problem}</small>`], Problem && "bad");
+  return strip("Globe", [URL ? site : Rule, Problem && html`<small>${prose(Problem)}</small>`], Problem && "bad");
 }
 
 /** @type {(mount: MountRow, volumes: StackVolume[]) => Content} */
@@ -36,9 +37,10 @@ function mountStrip({ Kind, Source, Target }, volumes) {
 }
 
 /** @param {TaskRow} task */
-function taskDot({ id, Name, State, Node, Image, Outdated }) {
+function taskDot(task) {
+  const { id, Name, State, Node, Image, Outdated } = task;
   const label = `${Name}: ${Outdated ? "outdated" : State} on ${swarm.Nodes.get(Node)?.Name ?? "no node"}, ${Image}`;
-  return html`<span key=${id} class="dot ${Outdated ? "warning" : toneOfTask(State)}" role="img" aria-label=${label} title=${label} />`;
+  return html`<span key=${id} class="dot ${taskTone(task)}" role="img" aria-label=${label} title=${label} />`;
 }
 
 /** @type {(member: StackMember, detail: StackDetail, tasks: TaskRow[]) => Content} */
@@ -68,12 +70,13 @@ function card({ ID, ShortName, Service, Gates, Routes, Ports, Mounts, Secrets, C
         </div>
         <small class="clipped" title=${Image}>${Image}</small>
         <div class="row tasks">
-          ${tasks.sort(byName).slice(0, MAX_DOTS).map(taskDot)}
+          ${faultsFirst(tasks.sort(byName), taskTone).slice(0, MAX_DOTS).map(taskDot)}
+          ${tasks.length > MAX_DOTS && html`<small>and ${tasks.length - MAX_DOTS} more ·</small>`}
           <small>${/job|scheduled/.test(Mode) ? "job" : `${Running}/${Desired}`}</small><small class="end">${usage}</small>
         </div>
-        ${swarm.Traffic.has(ID) && html`<small>${trafficLink(ID)}</small>`}
+        ${swarm.Traffic.has(ID) && html`<small>${trafficLine(ID)}</small>`}
         ${Nodes.length > 0 && html`<small class="clipped">on ${Nodes.join(", ")}</small>`}
-        ${Health.Summary && html`<p>${Health.Summary}</p>`}
+        ${Health.Summary && html`<p>${prose(Health.Summary)}</p>`}
       </div>
       ${strips.length > 0 && html`<ul>${strips}</ul>`}
     </article>`;
@@ -121,6 +124,6 @@ export function Picture({ detail }) {
   return html`
     <section class="picture" aria-label="Services in the order of their start" tabindex="0">
       ${drawn.length > 0 && html`<div ref=${frame} class="columns"><svg aria-hidden="true"><path d=${paths} /></svg>${drawn}</div>`}
-      ${loose.length > 0 && html`<div class="loose">${loose.map(cardOf)}</div>`}
+      ${loose.length > 0 && html`<div class="loose">${faultsFirst(loose, (member) => member.Service.Health.Tone).map(cardOf)}</div>`}
     </section>`;
 }

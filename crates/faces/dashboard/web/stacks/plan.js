@@ -40,7 +40,7 @@ function servicePlan({ Name, Action, Changes, Overwritten, After, Starts, Stops,
       ${changes.length > 0 && html`<dl class="facts changes">${changes}</dl>`}
       ${effects.length > 0 && html`<small>${effects.join(" ")}</small>`}
       ${Overwritten.length > 0 && html`<p class="note">Overwrites edits of ${Overwritten.join(", ")}.</p>`}
-      ${Problems.map((problem) => html`<p class="note bad">${problem}</p>`)}
+      ${Problems.map((problem) => html`<p class="note bad">${prose(problem)}</p>`)}
     </li>`;
 }
 

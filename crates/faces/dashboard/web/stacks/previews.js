@@ -60,7 +60,7 @@ export function Previews({ stack }) {
   const shared = `${stack}--all`;
   return html`
     ${Notes.map((note) => html`<p class="note">${prose(note)}</p>`)}
-    ${table("previews", { data: data.Previews, none }, COLUMNS, removal)}
+    ${table("previews", { data: data.Previews, none, tone: (row) => row.Stack.Health.Tone }, COLUMNS, removal)}
     ${isAdmin() && html`<p class="row">${settingsForm(path, Settings)}${Settings && disable}</p>`}
     ${Settings && mayChange(shared) && html`<h2>Variables of new previews</h2><${Variables} stack=${shared} isShared />`}`;
 }

@@ -2,6 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { messageOf, stream } from "../lib/api.js";
 import { html, redraw, url } from "../lib/html.js";
+import { isFault } from "../lib/tones.js";
 import { button, failure, progressBar, prose, tonedBadge } from "../parts/basics.js";
 
 const RETRY_MS = 1000;
@@ -38,7 +39,7 @@ function dismissRollout(stack) {
 export function rollout({ Name, Revision, Deploying, DeployFailure, Health }) {
   if (Deploying) shown.set(Name, Revision);
   // The news of a good deploy must not stand above a stack that has become unwell since.
-  const isWatched = shown.get(Name) === Revision && (Deploying || !["warning", "bad"].includes(Health.Tone));
+  const isWatched = shown.get(Name) === Revision && (Deploying || !isFault(Health.Tone));
   const isShown = Revision > 0 && (DeployFailure || isWatched);
   return isShown && html`<${Rollout} key="${Name}@${Revision}" stack=${Name} revision=${Revision} />`;
 }
@@ -71,8 +72,8 @@ const step = ({ Name, Step, Tone, Ready, Wanted, Detail }) => html`
 
 /** @type {(report: FailureReport, summary: string) => Content} */
 const failureReport = ({ Reason, Findings, Task, Lines, LinesError }, summary) => html`
-  ${!summary.includes(Reason) && html`<p>${Reason}</p>`}
-  ${Findings.map(({ Says, Advice }) => html`<p>${Says} <span class="dim">${prose(Advice ?? "")}</span></p>`)}
+  ${!summary.includes(Reason) && html`<p>${prose(Reason)}</p>`}
+  ${Findings.map(({ Says, Advice }) => html`<p>${prose(Says)} <span class="dim">${prose(Advice ?? "")}</span></p>`)}
   ${
     Lines.length > 0 &&
     html`<figure class="output"><figcaption><small>Last lines of ${Task}</small></figcaption><pre>${Lines.join("\n")}</pre></figure>`
@@ -98,8 +99,8 @@ function Rollout({ stack, revision }) {
         <h2>Revision ${revision}</h2>${tonedBadge(state, tone)}
         ${End && !Failure && html`<span class="end">${button("Dismiss", () => dismissRollout(stack))}</span>`}
       </div>
-      <p aria-live="polite">${summary}</p>
-      ${End?.Notes.map((note) => html`<p>${note}</p>`)}
+      <p aria-live="polite">${prose(summary)}</p>
+      ${End?.Notes.map((note) => html`<p>${prose(note)}</p>`)}
       ${Failure && failureReport(Failure, summary)}
       ${!End && html`<ul class="steps">${Services.map(step)}</ul>`}
     </section>`;
