@@ -1,7 +1,46 @@
 //! What the kernel knows about sockets.
 
 use std::fs;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
+
+/// The state of a TCP socket that listens, from the kernel's `tcp_states.h`.
+pub const TCP_LISTEN: u8 = 0x0a;
+/// The state of a bound UDP socket without a peer. The kernel counts such a socket as closed.
+pub const UDP_UNCONNECTED: u8 = 0x07;
+
+/// One line of a socket table of the kernel: `/proc/net/tcp`, `tcp6`, `udp` or `udp6`.
+pub struct TableRow {
+    pub local: SocketAddr,
+    pub state: u8,
+    /// `None` if the line ends before this column.
+    pub inode: Option<u64>,
+}
+
+/// Parses the text of one or more socket tables. It skips their headings.
+pub fn parse_table(text: &str) -> impl Iterator<Item = TableRow> {
+    text.lines().filter_map(|line| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let (address, port) = columns.get(1)?.split_once(':')?;
+        Some(TableRow {
+            local: SocketAddr::new(parse_address(address)?, u16::from_str_radix(port, 16).ok()?),
+            state: u8::from_str_radix(columns.get(3)?, 16).ok()?,
+            inode: columns.get(9).and_then(|inode| inode.parse().ok()),
+        })
+    })
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn parse_address(hex: &str) -> Option<IpAddr> {
+    let mut bytes = Vec::new();
+    for start in (0..hex.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(octets) => Some(octets.into()),
+        Err(_) => Some(<[u8; 16]>::try_from(bytes).ok()?.into()),
+    }
+}
 
 /// Returns how many bytes in the kernel the peer of a unix socket has not read yet; 0 if that is unknown.
 pub fn unread_bytes(socket: impl AsFd) -> usize {
@@ -10,15 +49,10 @@ pub fn unread_bytes(socket: impl AsFd) -> usize {
 
 /// The id and the name of a process that listens on a TCP port.
 pub fn listener_of(port: u16) -> Option<(u32, String)> {
-    const LISTEN: &str = "0A";
     let tables =
         ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default()).concat();
-    let socket = tables.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, local, _, LISTEN, _, _, _, _, _, inode, ..] if local.ends_with(&format!(":{port:04X}")) => {
-            Some(format!("socket:[{inode}]"))
-        }
-        _ => None,
-    })?;
+    let listener = parse_table(&tables).find(|row| row.state == TCP_LISTEN && row.local.port() == port)?;
+    let socket = format!("socket:[{}]", listener.inode?);
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         let pid = process.file_name().to_str()?.parse().ok()?;
         fs::read_dir(process.path().join("fd"))

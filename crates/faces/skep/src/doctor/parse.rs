@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use skep_os::socket::{TCP_LISTEN, UDP_UNCONNECTED, parse_table};
+
 /// Splits a list of cgroup controllers as the kernel writes it.
 pub(super) fn words(text: &str) -> BTreeSet<String> {
     text.split([' ', ',', '\n']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
@@ -35,14 +37,10 @@ pub(super) fn default_link(routes: &str) -> Option<String> {
 
 /// (port, inode) of the sockets that listen on one of `wanted`, from /proc/net/tcp or udp.
 pub(super) fn listeners(table: &str, wanted: &[u16]) -> Vec<(u16, u64)> {
-    let sockets = table.lines().skip(1).filter_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let port = u16::from_str_radix(fields.get(1)?.rsplit_once(':')?.1, 16).ok()?;
-        // Listening TCP sockets have state 0A, and UDP sockets without a peer 07.
-        let listens = matches!(*fields.get(3)?, "0A" | "07");
-        (listens && wanted.contains(&port)).then(|| Some((port, fields.get(9)?.parse().ok()?)))?
-    });
-    sockets.collect()
+    parse_table(table)
+        .filter(|row| matches!(row.state, TCP_LISTEN | UDP_UNCONNECTED) && wanted.contains(&row.local.port()))
+        .filter_map(|row| Some((row.local.port(), row.inode?)))
+        .collect()
 }
 
 /// Returns the file that sets `net.ipv4.ip_forward` last, if it sets it to 0.

@@ -1,11 +1,12 @@
 //! Reads a container's sockets from outside, to find out whether it listens yet and whether it still has clients.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use skep_net::Listeners;
 use skep_net::link::Namespace;
+use skep_os::socket::{TCP_LISTEN, parse_table};
 use tokio::time::{Instant, sleep};
 
 /// Time for packets to arrive that were in flight when the last balancer removed the container. On a busy host, some
@@ -69,33 +70,26 @@ pub(crate) fn accepts_clients(pid: i32) -> bool {
     has_listener(&tables(pid), |_| true)
 }
 
-fn has_listener(tables: &str, is_wanted: impl Fn(u16) -> bool) -> bool {
-    tables.lines().any(|line| {
-        let loopback = line.contains(" 0100007F:") || line.contains(" 00000000000000000000000001000000:");
-        let port =
-            socket(line).filter(|(_, state)| *state == LISTEN).and_then(|(p, _)| u16::from_str_radix(p, 16).ok());
-        !loopback && port.is_some_and(&is_wanted)
-    })
+/// Whether the container listens on any port, also on loopback.
+pub(crate) fn has_open_port(pid: i32) -> bool {
+    parse_table(&tables(pid)).any(|row| row.state == TCP_LISTEN)
 }
 
-/// From the kernel's `tcp_states.h`.
-const LISTEN: u8 = 0x0a;
+fn has_listener(tables: &str, is_wanted: impl Fn(u16) -> bool) -> bool {
+    const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+    parse_table(tables)
+        .any(|row| row.state == TCP_LISTEN && !LOCALHOST.contains(&row.local.ip()) && is_wanted(row.local.port()))
+}
+
 /// States of open connections: established, in the handshake, or with data or a FIN of this side that is unsent or
 /// unacknowledged (SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK, CLOSING, NEW_SYN_RECV).
 const UNDER_WAY: [u8; 7] = [0x01, 0x03, 0x04, 0x08, 0x09, 0x0b, 0x0c];
 
 fn has_clients(tables: &str) -> bool {
-    let sockets: Vec<(&str, u8)> = tables.lines().filter_map(socket).collect();
-    let listening: BTreeSet<&str> =
-        sockets.iter().filter(|(_, state)| *state == LISTEN).map(|(port, _)| *port).collect();
-    sockets.iter().any(|(port, state)| UNDER_WAY.contains(state) && listening.contains(port))
-}
-
-/// Returns the local port in hex, and the state.
-fn socket(line: &str) -> Option<(&str, u8)> {
-    let mut words = line.split_whitespace().skip(1);
-    let (_, port) = words.next()?.rsplit_once(':')?;
-    Some((port, u8::from_str_radix(words.nth(1)?, 16).ok()?))
+    let sockets = Vec::from_iter(parse_table(tables));
+    let listening: BTreeSet<u16> =
+        sockets.iter().filter(|row| row.state == TCP_LISTEN).map(|row| row.local.port()).collect();
+    sockets.iter().any(|row| UNDER_WAY.contains(&row.state) && listening.contains(&row.local.port()))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use skep_os::blocking;
 use tokio::time::{Instant, sleep};
 
 use super::work::{Result, Work};
-use crate::agent_loop::sockets::accepts_clients;
+use crate::agent_loop::sockets::{accepts_clients, has_open_port};
 
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 /// It covers a pull of the image.
@@ -83,7 +83,7 @@ impl Work {
             });
             match found {
                 Some(loader) if loader.state.status == Status::Running => {
-                    let may_stay_private = loader.config.exposed_ports.is_empty() || listens(loader.state.pid);
+                    let may_stay_private = loader.config.exposed_ports.is_empty() || has_open_port(loader.state.pid);
                     let patience = if may_stay_private { SETUP_TIME_OF_PRIVATE } else { SETUP_TIME };
                     if accepts_clients(loader.state.pid)
                         || crate::clock::now().since(loader.state.started_at) > patience
@@ -103,17 +103,6 @@ impl Work {
         }
         Err("the database that loads the dump did not start; check that this node is active".to_owned())
     }
-}
-
-/// Whether a TCP port is open in the process's network namespace, also on loopback.
-fn listens(pid: i32) -> bool {
-    const STATE_FIELD: usize = 3;
-    const LISTENING: &str = "0A";
-    let tables = ["tcp", "tcp6"].map(|name| skep_os::file::text_or_empty(format!("/proc/{pid}/net/{name}")));
-    tables
-        .iter()
-        .flat_map(|table| table.lines())
-        .any(|line| line.split_whitespace().nth(STATE_FIELD) == Some(LISTENING))
 }
 
 fn links_into(folder: &Path, mount_point: &str, depth: usize) -> bool {

@@ -1,17 +1,15 @@
 //! Reads the ports that a container listens on, from outside.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::Ipv4Addr;
 
 use skep_model::explain::Listener;
 use skep_net::Listeners;
 use skep_net::link::Namespace;
+use skep_os::socket::{TCP_LISTEN, UDP_UNCONNECTED, parse_table};
 
 /// Most listeners that are reported for one container.
 const MAX_LISTENERS: usize = 4096;
-/// Socket states from the kernel's `tcp_states.h`. A bound UDP socket without a peer counts as closed.
-const TCP_LISTEN: &str = "0A";
-const UDP_UNCONNECTED: &str = "07";
 /// Address of skep's own resolver in each container.
 const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
@@ -44,27 +42,15 @@ pub(super) fn of_tcp(pid: i32) -> Option<Vec<Listener>> {
 
 fn parse(table: &str, is_udp: bool) -> Vec<Listener> {
     let wanted = if is_udp { UDP_UNCONNECTED } else { TCP_LISTEN };
-    let listener = |line: &str| {
-        let mut words = line.split_whitespace().skip(1);
-        let (address, port) = words.next()?.split_once(':')?;
-        let state = words.nth(1)?;
-        let address = parse_address(address)?;
-        let port = u16::from_str_radix(port, 16).ok()?;
-        (state == wanted && address != RESOLVER).then(|| Listener { port, is_udp, is_loopback: address.is_loopback() })
-    };
-    table.lines().filter_map(listener).collect()
-}
-
-/// The kernel prints an address as 32-bit words in the host's byte order.
-fn parse_address(hex: &str) -> Option<IpAddr> {
-    let mut bytes = Vec::new();
-    for start in (0..hex.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    match <[u8; 4]>::try_from(bytes.as_slice()) {
-        Ok(octets) => Some(Ipv4Addr::from(octets).into()),
-        Err(_) => Some(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical()),
-    }
+    let addresses = parse_table(table).filter(|row| row.state == wanted).map(|row| row.local);
+    addresses
+        .filter(|address| address.ip().to_canonical() != RESOLVER)
+        .map(|address| Listener {
+            port: address.port(),
+            is_udp,
+            is_loopback: address.ip().to_canonical().is_loopback(),
+        })
+        .collect()
 }
 
 #[cfg(test)]
