@@ -7,6 +7,7 @@ use crossterm::cursor::MoveToPreviousLine;
 use crossterm::style::Stylize;
 use crossterm::terminal::{self, Clear, ClearType};
 use skep_model::overview::Tone;
+pub(crate) use skep_model::text::count;
 use skep_model::text::plain;
 use unicode_width::UnicodeWidthChar;
 
@@ -97,11 +98,6 @@ pub(crate) fn replace(shown: &mut Vec<String>, lines: Vec<String>) {
     let text = String::from_iter(lines.iter().map(|line| format!("{line}{}\n", Clear(ClearType::UntilNewLine))));
     let _ = io::stderr().write_all(format!("{up}{text}{}", Clear(ClearType::FromCursorDown)).as_bytes());
     *shown = lines;
-}
-
-/// Returns `1 task` or `2 tasks`.
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

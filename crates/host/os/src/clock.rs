@@ -24,6 +24,12 @@ pub fn since_boot() -> Duration {
     sys::read_clock(libc::CLOCK_BOOTTIME)
 }
 
+/// [`since_boot`] in milliseconds, the unit of heartbeats and leases.
+#[cfg(target_os = "linux")]
+pub fn since_boot_ms() -> u64 {
+    u64::try_from(since_boot().as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Time since the host's boot without sleep, as systemd expects it.
 #[cfg(target_os = "linux")]
 pub fn monotonic() -> Duration {

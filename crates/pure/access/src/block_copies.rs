@@ -52,7 +52,7 @@ pub fn unfit_for_copies(view: &View, node: &NodeId) -> Option<String> {
         format!(
             "{} is a manager without which the swarm cannot decide which copy goes on; have three managers, with \
              `docker node promote`",
-            node_name(view, node)
+            view.node_name(node)
         )
     })
 }
@@ -63,7 +63,7 @@ pub fn unfit_for_copies(view: &View, node: &NodeId) -> Option<String> {
 ///
 /// Says why it has none, with the way out.
 pub fn address(view: &View, node: &NodeId) -> Result<Ipv4Addr, String> {
-    let host = node_name(view, node);
+    let host = view.node_name(node);
     match report(view, node).and_then(|report| report.drbd.as_ref()) {
         Some(DrbdSupport::Ready { address }) if is_private(*address) => Ok(*address),
         Some(DrbdSupport::Ready { address }) => Err(format!(
@@ -138,8 +138,4 @@ pub fn goes_on_by_itself(view: &View, pair: &Pair) -> bool {
 
 pub(crate) fn report<'a>(view: &'a View, node: &NodeId) -> Option<&'a HostVolumes> {
     view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec)
-}
-
-pub(crate) fn node_name(view: &View, node: &NodeId) -> String {
-    view.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
 }

@@ -23,6 +23,14 @@ impl OtherProxy {
     }
 }
 
+/// Whether Traefik, caddy-docker-proxy or Docker Flow Proxy reads the label. Even `traefik.enable` alone gives a
+/// service a route.
+pub fn is_label_of_a_proxy(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let first_word = key.split(['.', '_']).next();
+    key.starts_with("traefik.") || key.starts_with("com.df.") || first_word == Some("caddy")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

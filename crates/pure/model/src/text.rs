@@ -1,4 +1,4 @@
-//! Users' text: makes it safe to show, and reads booleans in it.
+//! Users' text: makes it safe to show, and reads booleans in it. Also a few phrases that several crates print.
 
 /// Parses a boolean as Go's `strconv.ParseBool` does, which Docker uses for flags, options and filters.
 pub fn parse_go_bool(text: &str) -> Option<bool> {
@@ -24,6 +24,11 @@ pub fn plain(text: &str) -> String {
         }
     }
     out
+}
+
+/// Returns a number with its noun: `1 task` or `2 tasks`.
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns the name that was probably meant by a mistyped one.

@@ -13,7 +13,7 @@ pub(crate) fn report<'a>(view: &'a View, node: &NodeId) -> Option<&'a HostVolume
 
 /// A node that was removed has only its id.
 pub(crate) fn hostname(view: &View, id: &NodeId) -> String {
-    view.node(id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+    view.node_name(id)
 }
 
 pub(crate) fn time(time: Option<Timestamp>) -> String {

@@ -3,7 +3,7 @@
 use http::Uri;
 use skep_model::Labels;
 use skep_model::backup::LOADER_LABEL;
-use skep_model::other_proxy::OtherProxy;
+use skep_model::other_proxy::{OtherProxy, is_label_of_a_proxy};
 use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
 use skep_model::service::ServiceSpec;
 use skep_model::traffic::ALLOW_FROM_LABEL;
@@ -145,12 +145,4 @@ pub fn route_definitions(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str
         .flat_map(|container| &container.env)
         .filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
     labels.map(|(key, value)| (&**key, &**value)).chain(variables.filter_map(|it| it.split_once('=')))
-}
-
-/// Whether Traefik, caddy-docker-proxy or Docker Flow Proxy reads the label. Even `traefik.enable` alone gives a
-/// service a route.
-fn is_label_of_a_proxy(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    let first_word = key.split(['.', '_']).next();
-    key.starts_with("traefik.") || key.starts_with("com.df.") || first_word == Some("caddy")
 }

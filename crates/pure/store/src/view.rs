@@ -218,6 +218,11 @@ impl View {
         task.node_id.as_ref().is_some_and(|id| self.is_node_lost(id))
     }
 
+    /// The node's name for people: its hostname, or its id if the node was removed.
+    pub fn node_name(&self, id: &NodeId) -> String {
+        self.node(id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+    }
+
     /// The task's name for people: `web.1`, or `web.node2` in a global service and in the first slot of a job.
     pub fn task_name(&self, task: &Task) -> String {
         match task.node_id.as_ref().and_then(|id| self.node(id)) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use skep_compose::Node;
 use skep_model::container::{HealthConfig, LOG_DRIVERS};
 use skep_model::dns::{invalid_name_server, is_name_server};
+use skep_model::other_proxy::is_label_of_a_proxy;
 use skep_model::service::ServiceSpec;
 use skep_model::task::{ContainerSpec, DnsConfig, LogDriver};
 use skep_model::{Labels, labels};
@@ -85,10 +86,10 @@ fn set_labels(input: &Input<'_>, node: &Node, spec: &mut ServiceSpec) {
     let mut of_service = input.labels(node.get("deploy").unwrap_or(&Node::default()));
     let mut of_container = Labels::new();
     // A stack file that has routes in `deploy.labels` has its container's labels for another proxy.
-    let has_routes = of_service.keys().any(|key| is_for_a_proxy(key));
+    let has_routes = of_service.keys().any(|key| is_label_of_a_proxy(key));
     for (key, value) in input.labels(node) {
         let is_ours = key.starts_with(labels::PREFIX);
-        if is_ours || (is_for_a_proxy(&key) && !has_routes) {
+        if is_ours || (is_label_of_a_proxy(&key) && !has_routes) {
             of_service.entry(key.clone()).or_insert_with(|| value.clone());
         }
         if !is_ours {
@@ -96,9 +97,4 @@ fn set_labels(input: &Input<'_>, node: &Node, spec: &mut ServiceSpec) {
         }
     }
     (spec.labels, spec.task.container.labels) = (of_service, of_container);
-}
-
-pub(crate) fn is_for_a_proxy(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    key.starts_with("traefik.") || key.starts_with("com.df.") || key.split(['.', '_']).next() == Some("caddy")
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use skep_model::labels::PREFIX;
+use skep_model::other_proxy::is_label_of_a_proxy;
 use skep_model::pod::labels::{INIT, SIDECARS, is_of_container};
 use skep_model::service::ServiceSpec;
 use skep_model::volume::mounts::FOLDERS_LABEL;
 use skep_model::{Labels, STACK_LABEL};
 
-use crate::container::is_for_a_proxy;
 use crate::input::{Input, Result, Service};
 
 /// Beginnings of the labels that would act on the main container instead.
@@ -17,7 +17,7 @@ const NOT_MOVED: [&str; 4] = ["skep.image.", "skep.cron", INIT, SIDECARS];
 pub(crate) fn merge(input: &Input<'_>, member: &mut Service<'_>, main: &mut ServiceSpec) -> Result<()> {
     let subject = format!("{} runs in the tasks of {}", member.key, main.short_name());
     let labels = &mut member.wish.spec.labels;
-    if labels.keys().any(|key| is_for_a_proxy(key)) {
+    if labels.keys().any(|key| is_label_of_a_proxy(key)) {
         name_traefik_services(labels);
         name_traefik_services(&mut main.labels);
     }
@@ -27,7 +27,7 @@ pub(crate) fn merge(input: &Input<'_>, member: &mut Service<'_>, main: &mut Serv
                 input.refuse_key(member.node, format!("{subject}, so it cannot have the label {key}: remove it"))
             );
         }
-        let is_read = key.starts_with(PREFIX) || is_for_a_proxy(&key);
+        let is_read = key.starts_with(PREFIX) || is_label_of_a_proxy(&key);
         let present = main.labels.entry(key.clone()).or_insert_with(|| value.clone());
         if key == FOLDERS_LABEL {
             *present = Vec::from_iter(BTreeSet::from_iter(present.split(',').chain(value.split(',')))).join(",");

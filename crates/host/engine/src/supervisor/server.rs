@@ -157,7 +157,7 @@ impl Server {
         loop {
             self.reap();
             self.end_leases();
-            self.freezes.thaw_due(lease::now_ms());
+            self.freezes.thaw_due(skep_os::clock::since_boot_ms());
             self.answer_hello();
             if self.may_end() {
                 return Ok(());

@@ -9,7 +9,7 @@ use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
 use super::volume_facts::list;
-use crate::block_copies::{MANAGERS_NEEDED, advice_on_mute_home, copy_of, goes_on_by_itself, node_name, report};
+use crate::block_copies::{MANAGERS_NEEDED, advice_on_mute_home, copy_of, goes_on_by_itself, report};
 
 /// The host's newest block copy of the volume that is not set aside, or the one with `key`.
 pub(super) fn live_copy<'a>(
@@ -117,6 +117,6 @@ pub(super) fn objection_to_demotion(view: &View, node: &Node) -> Option<String> 
     Some(format!(
         "without the manager {}, the loss of a copy of {names} could also end the quorum, and the other copy could \
          not go on. Promote another node first, or set {COPIES_LABEL}=1",
-        node_name(view, &node.id)
+        view.node_name(&node.id)
     ))
 }

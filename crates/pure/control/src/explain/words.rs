@@ -5,13 +5,9 @@ use std::sync::Arc;
 
 use skep_model::node::{Node, NodeState};
 use skep_model::task::Task;
+pub(super) use skep_model::text::count;
 pub(super) use skep_model::time::in_words as span;
 use skep_store::View;
-
-/// `1 task`, `3 tasks`.
-pub(super) fn count(number: usize, what: &str) -> String {
-    if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
-}
 
 /// `a`, `a and b`, `a, b and c`.
 pub(super) fn list(words: &[String]) -> String {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement};
 
 fn text(refusal: Refusal, nodes: usize) -> String {
-    let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
+    let nodes = skep_model::text::count(nodes, "node");
     match refusal {
         Refusal::NotReady => format!("{nodes} {}", refusal.phrase()),
         Refusal::MaxReplicas => refusal.phrase().to_owned(),

@@ -13,7 +13,7 @@ use skep_store::View;
 
 use super::history::last_writer;
 use super::holders::{Holders, are_one, candidates, holders, names, sighting};
-use super::record::{is_ready, node_name};
+use super::record::is_ready;
 use super::search::{Role, Sought, sought_by};
 use super::task_mounts::TaskMounts;
 use super::written_folder::{LastWrite, WrittenFolder};
@@ -114,7 +114,7 @@ impl Copies {
         if found.is_empty() {
             let is_unreadable = |node: &&NodeId| sighting(view, node, subject) == Some(Sighting::Unreadable);
             if let Some(node) = view.nodes().filter(|node| fits(node)).map(|node| &node.id).find(is_unreadable) {
-                self.narrow(allowed, format!("{} cannot read {what}", node_name(view, node)));
+                self.narrow(allowed, format!("{} cannot read {what}", view.node_name(node)));
             }
         } else if !is_everywhere(&found) {
             allowed.extend(found.keys().cloned());
@@ -163,7 +163,7 @@ impl Copies {
         let advice = match home {
             Some(home) if allowed.contains(home) => return None,
             _ if allowed.is_empty() => "choose a node with a constraint".to_owned(),
-            Some(home) => format!("its volumes are on {}, so move them, {bring} there", node_name(view, home)),
+            Some(home) => format!("its volumes are on {}, so move them, {bring} there", view.node_name(home)),
             None if allowed.iter().any(takes_it) => return None,
             None if allowed.iter().all(|node| view.node(node).is_none()) => "join that host again".to_owned(),
             None => format!("the task cannot run there, so check the node's state and the constraints, {bring}"),

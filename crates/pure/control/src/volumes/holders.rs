@@ -11,7 +11,7 @@ use skep_model::volume::{LocalVolume, Volume};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
-use super::record::{node_name, report, reports};
+use super::record::{report, reports};
 
 /// Nodes that have files, each with a number that those have in common that share one folder.
 pub(super) type Holders = BTreeMap<NodeId, Option<u64>>;
@@ -69,7 +69,7 @@ pub(super) fn are_one(holders: &Holders) -> bool {
 
 pub(super) fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
     let mut names = Vec::from_iter(nodes.map(|node| match view.node(node) {
-        Some(_) => node_name(view, node),
+        Some(_) => view.node_name(node),
         None => format!("the removed node {node}"),
     }));
     names.sort();

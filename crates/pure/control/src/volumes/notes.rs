@@ -12,7 +12,7 @@ use skep_model::volume::occupancy::HomeNotes;
 use skep_model::volume::writers::{HomeNote, TaskWriter};
 use skep_store::{Format, View};
 
-use super::record::{node_name, report};
+use super::record::report;
 use super::uses::{Use, Uses, volumes_of};
 
 /// The notes are empty until the hosts can report their containers, so that no task waits without a reason to show.
@@ -33,7 +33,7 @@ fn note(view: &View, volume: &Stored<'_, Volume>) -> Option<Arc<HomeNote>> {
     let services = BTreeMap::from_iter(writing.map(|used| (&used.service.id, &used.service.spec)));
     Some(Arc::new(HomeNote {
         node: node.clone(),
-        host: node_name(view, node),
+        host: view.node_name(node),
         folder: volume.spec.labels.get(FOLDER_LABEL).cloned(),
         writers: services.into_values().map(TaskWriter::of).collect(),
     }))

@@ -10,7 +10,7 @@ use skep_model::volume::replication::{BlockCopy, DiskState, PORTS, Pair, PairPha
 
 use skep_store::View;
 
-use super::record::{Record, node_name, node_reference, report, reports};
+use super::record::{Record, node_reference, report, reports};
 use super::uses::Uses;
 
 /// The request of all mounts that write to the volume. The store has no service with an invalid label.
@@ -48,7 +48,7 @@ pub(super) fn unforeseen_copy<'a>(view: &'a View, volume: &'a Record) -> Option<
 
 /// The reason why nothing is decided about a volume, if its record is older than its copies.
 pub(super) fn outdated_record(view: &View, volume: &Record) -> Option<String> {
-    let (name, host) = (&volume.name, node_name(view, &unforeseen_copy(view, volume)?.0.node));
+    let (name, host) = (&volume.name, view.node_name(&unforeseen_copy(view, volume)?.0.node));
     Some(format!(
         "the copy of the volume {name} on {host} is newer than the swarm's record of it; choose the data with `skep \
          volume promote {name} NODE`"
@@ -62,7 +62,7 @@ pub(super) fn unknown_copy(view: &View, volume: &Record) -> Option<String> {
     let Some((newest, copy)) = foreign.max_by_key(|(_, copy)| (copy.note.epoch, copy.note.was_home)) else {
         return outdated_record(view, volume);
     };
-    let (host, node) = (node_name(view, &newest.node), node_reference(view, &newest.node));
+    let (host, node) = (view.node_name(&newest.node), node_reference(view, &newest.node));
     let role = if copy.note.was_home { "the home's copy" } else { "the second copy, which may lack writes," };
     Some(format!(
         "{host} has {role} of an earlier replicated volume {name}; take it with `skep volume promote {name} {node}`, \
@@ -72,7 +72,7 @@ pub(super) fn unknown_copy(view: &View, volume: &Record) -> Option<String> {
 
 /// The failure that one side's host reports.
 pub(super) fn host_problem(view: &View, name: &str, side: &PairSide) -> Option<String> {
-    let host = node_name(view, &side.node);
+    let host = view.node_name(&side.node);
     let problem = match copy_of(view, side) {
         Some(BlockCopy { problem: Some(problem), .. }) => problem,
         Some(copy) => {
@@ -91,8 +91,8 @@ pub(super) fn link_problem(view: &View, pair: &Pair) -> Option<String> {
     }
     Some(format!(
         "the copies on {} and {} do not stay connected; allow the TCP ports {} to {} between them, and read `dmesg` there",
-        node_name(view, &pair.home.node),
-        node_name(view, pair.second_node()?),
+        view.node_name(&pair.home.node),
+        view.node_name(pair.second_node()?),
         PORTS.start(),
         PORTS.end()
     ))
@@ -125,7 +125,7 @@ pub fn reason_to_wait(view: &View, volume: &Stored<'_, Volume>) -> Option<String
 
 fn reason_of_pair(view: &View, volume: &Record, pair: &Pair) -> Option<String> {
     let name = &volume.name;
-    let (home, is_home_lost) = (node_name(view, &pair.home.node), view.is_node_lost(&pair.home.node));
+    let (home, is_home_lost) = (view.node_name(&pair.home.node), view.is_node_lost(&pair.home.node));
     let of_second =
         pair.second.as_ref().filter(|second| !view.is_node_lost(&second.node)).and_then(|second| copy_of(view, second));
     let is_still_connected =
@@ -171,11 +171,11 @@ fn doubt(view: &View, name: &str, pair: &Pair) -> String {
         return format!(
             "the copy of the volume {name} that {} had is on a new node; if that is the same host and no clone, remove \
              the old node with `docker node rm --force {node}`",
-            node_name(view, node)
+            view.node_name(node)
         );
     }
     let absence = |side: &PairSide| {
-        let host = node_name(view, &side.node);
+        let host = view.node_name(&side.node);
         if view.is_node_lost(&side.node) {
             return Some(format!("{host} is down"));
         }
@@ -194,13 +194,13 @@ fn doubt(view: &View, name: &str, pair: &Pair) -> String {
         Some(side) => format!(
             "{absences}, and the copy of the volume {name} on {0} may lack writes; bring the other copy back, or give \
              those writes up with `skep volume promote {name} {1}`",
-            node_name(view, &side.node),
+            view.node_name(&side.node),
             node_reference(view, &side.node)
         ),
         None => {
             let is_home_enough = matches!(pair.phase, PairPhase::Alone) || pair.second.as_ref().is_some_and(is_behind);
             let needed = if is_home_enough {
-                format!("the copy on {}", node_name(view, &pair.home.node))
+                format!("the copy on {}", view.node_name(&pair.home.node))
             } else {
                 "both copies".to_owned()
             };

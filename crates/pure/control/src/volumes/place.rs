@@ -18,7 +18,7 @@ use super::claims::unusable_claim;
 use super::copies::Copies;
 use super::markers::twins;
 use super::pairs;
-use super::record::{Record, node_name, report, reports};
+use super::record::{Record, report, reports};
 use super::replicas::writing_replica;
 use super::search::silent_nodes;
 use super::uses::{Group, Uses, is_closed_to_pod, reason_to_stay_apart, volumes_of};
@@ -71,7 +71,7 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let group = uses.group(view, first.name);
     let own: Vec<_> = volumes.iter().filter_map(|volume| Some((volume.name, home_of(volume.name)?))).collect();
     if let Some([(name, node), (other, other_node)]) = own.array_windows().find(|[a, b]| a.1 != b.1) {
-        let (node, other_node) = (node_name(view, node), node_name(view, other_node));
+        let (node, other_node) = (view.node_name(node), view.node_name(other_node));
         if let Some(reason) = reason_to_stay_apart(&group) {
             return Place::Nowhere(format!("{name} is on {node} and {other} on {other_node}, and {reason}"));
         }
@@ -121,21 +121,21 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
         return Some(reason);
     }
     if view.is_node_lost(home) {
-        let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
+        let (home, state) = (view.node_name(home), if view.node(home).is_some() { "is down" } else { "was removed" });
         let other_way = match (twins(view, &Record::of(volume)).first(), &volume.status.standby) {
             (Some(twin), _) => format!(
                 "take the copy on {}, which may be an older clone, with `skep volume promote {name} {twin}`",
-                node_name(view, twin)
+                view.node_name(twin)
             ),
             (None, Some(standby)) => {
-                format!("take the standby on {} with `skep volume promote {name}`", node_name(view, &standby.node))
+                format!("take the standby on {} with `skep volume promote {name}`", view.node_name(&standby.node))
             }
             (None, None) => format!("see `skep volume inspect {name}` for other copies"),
         };
         return Some(format!("the volume {name} is on {home}, which {state}; bring that host back, or {other_way}"));
     }
     let moving = volume.status.moving.as_ref().filter(|moving| moving.is_finishing())?;
-    Some(format!("the rest of the volume {name} is being moved to {}", node_name(view, &moving.to)))
+    Some(format!("the rest of the volume {name} is being moved to {}", view.node_name(&moving.to)))
 }
 
 /// The reason why a volume gets no home, although nodes have files under its name.
@@ -151,11 +151,11 @@ fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<St
         [node] if view.is_node_lost(node) => {
             return Some(format!(
                 "the data of the volume {name} is on {}, which is down; bring it back",
-                node_name(view, node)
+                view.node_name(node)
             ));
         }
         [] | [_] => return None,
-        several => Vec::from_iter(several.iter().map(|node| node_name(view, node))).join(", "),
+        several => Vec::from_iter(several.iter().map(|node| view.node_name(node))).join(", "),
     };
     Some(format!(
         "several nodes have data in a volume {name}: {nodes}; choose one with `skep volume promote {name} NODE`, or \
@@ -243,7 +243,7 @@ pub fn obstacle(view: &View, task: &Task) -> Option<String> {
 /// The reason why the home's report does not show the data.
 fn not_on_disk(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     let Home::Node { node, epoch, origin } = &volume.status.home else { return None };
-    let (name, home) = (volume.name, node_name(view, node));
+    let (name, home) = (volume.name, view.node_name(node));
     let report = report(view, node).filter(|report| !report.has(name, &volume.spec.marker(*epoch)))?;
     match (report.problems.get(name), origin) {
         (Some(problem), _) => Some(format!("{home} cannot prepare the volume {name}: {problem:.1000}")),
@@ -276,7 +276,7 @@ fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<Str
         Availability::Active => return None,
     };
     let outlook = match (&status.moving, &status.failure) {
-        (Some(moving), _) => format!("it is being moved to {}", node_name(view, &moving.to)),
+        (Some(moving), _) => format!("it is being moved to {}", view.node_name(&moving.to)),
         (None, Some(failure)) if failure.retry_at.is_some() => format!("its move failed: {}", failure.reason),
         (None, _) => {
             let uses = Uses::of(view);

@@ -58,7 +58,7 @@ impl Record {
     /// The reason why the home cannot send the data now.
     pub(super) fn out_of_hand(&self, view: &View) -> Option<String> {
         let home = self.status.home.node().filter(|_| !self.is_at_hand(view))?;
-        let (name, host) = (&self.name, node_name(view, home));
+        let (name, host) = (&self.name, view.node_name(home));
         Some(if view.is_node_lost(home) {
             format!("{host}, which has the volume {name}, is down")
         } else if report(view, home).is_none() {
@@ -179,14 +179,9 @@ pub(super) fn is_ready(view: &View, node: &NodeId) -> bool {
     view.node(node).is_some_and(|node| node.status.state == NodeState::Ready)
 }
 
-/// A node's hostname, or its id once it is removed.
-pub(super) fn node_name(view: &View, node: &NodeId) -> String {
-    view.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
-}
-
 /// The word for a node in a command. A host that has joined again shares its name with its old node.
 pub(super) fn node_reference(view: &View, node: &NodeId) -> String {
-    let name = node_name(view, node);
+    let name = view.node_name(node);
     if view.find_node(&name).is_ok() { name } else { node.to_string() }
 }
 

@@ -19,7 +19,7 @@ use skep_store::{Format, View};
 
 use super::folders::Folders;
 use super::pairs;
-use super::record::{Record, Records, node_name};
+use super::record::{Record, Records};
 use super::uses::{Group, Uses, can_keep};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
@@ -96,5 +96,5 @@ fn problem(view: &View, records: &Records, group: &Group<'_>, volume: &Record) -
     } else {
         Folders::of(view, group, Some(&pair.home.node)).refusal(second)?
     };
-    Some(format!("its tasks could not run on {}: {reason}", node_name(view, second)))
+    Some(format!("its tasks could not run on {}: {reason}", view.node_name(second)))
 }

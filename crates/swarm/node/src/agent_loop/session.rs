@@ -21,6 +21,7 @@ use skep_model::load::LoadReport;
 use skep_model::node::{NodeDescription, Role};
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, SessionId};
+use skep_os::clock::since_boot_ms;
 use skep_store::Format;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -463,10 +464,6 @@ impl SessionLoop {
         }
         true
     }
-}
-
-fn since_boot_ms() -> u64 {
-    u64::try_from(skep_os::clock::since_boot().as_millis()).unwrap_or(u64::MAX)
 }
 
 fn replace_if_other(known: &mut Vec<RemoteManager>, new: Vec<RemoteManager>) -> bool {

@@ -25,7 +25,7 @@ impl Node {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("there was no answer within {} s", TIMEOUT.as_secs()),
         };
-        let host = self.view()?.node(home).map_or_else(|| home.to_string(), |node| node.description.hostname.clone());
+        let host = self.view()?.node_name(home);
         Err(NodeError::Unreachable(format!(
             "cannot compare the changed files with the volume {name} on {host}: {reason}. Nothing was deployed: try \
              again when that node answers"

@@ -30,11 +30,11 @@ impl Invariant for Replicas {
             world.running.iter().flat_map(|(node, ids)| ids.iter().map(|id| (node.clone(), id.clone()))).collect();
         if let Some((node, id)) = wanted.difference(&there).next() {
             let name = view.task(id).map(|t| t.name()).unwrap_or_default();
-            return Err(format!("{name} is said to run on {} and does not", hostname(view, node)));
+            return Err(format!("{name} is said to run on {} and does not", view.node_name(node)));
         }
         if let Some((node, id)) = there.difference(&wanted).next() {
             let name = view.task(id).map_or_else(|| id.to_string(), |t| t.name());
-            return Err(format!("{name} runs on {} and should not", hostname(view, node)));
+            return Err(format!("{name} runs on {} and should not", view.node_name(node)));
         }
         Ok(())
     }
@@ -44,10 +44,6 @@ impl Invariant for Replicas {
 fn counts_as_running(view: &View, task: &Task) -> bool {
     let node = task.node_id.as_ref().and_then(|id| view.node(id));
     task.status.state == TaskState::Running && node.is_none_or(|node| node.status.state != NodeState::Down)
-}
-
-fn hostname(view: &View, node: &skep_model::NodeId) -> String {
-    view.node(node).map_or_else(|| node.to_string(), |n| n.description.hostname.clone())
 }
 
 /// Returns true if the service's tasks may end for good.

@@ -3,13 +3,11 @@
 
 use std::time::Instant;
 
+use skep_os::clock::since_boot_ms;
+
 use super::Server;
 use crate::supervisor::protocol::Launch;
 use crate::sys;
-
-pub(super) fn now_ms() -> u64 {
-    u64::try_from(skep_os::clock::since_boot().as_millis()).unwrap_or(u64::MAX)
-}
 
 impl Server {
     /// A lease never gets shorter, so a delayed request does no harm.
@@ -20,7 +18,7 @@ impl Server {
 
     pub(super) fn check_lease(&self, launch: &Launch) -> std::io::Result<()> {
         match self.leases.get(&launch.id) {
-            Some(until) if *until <= now_ms() => {
+            Some(until) if *until <= since_boot_ms() => {
                 Err(std::io::Error::other("this host has not been in touch with a manager for too long"))
             }
             Some(_) | None => Ok(()),
@@ -38,7 +36,7 @@ impl Server {
         if self.leases.is_empty() {
             return;
         }
-        let now = now_ms();
+        let now = since_boot_ms();
         for (_, pid) in self.leased().filter(|(until, _)| *until <= now) {
             // Not reaped yet, so the number still means this process. It is the first of its pid namespace: all others
             // end with it.
@@ -54,10 +52,11 @@ impl Server {
         // The timeout of poll stands still while the host sleeps, but a lease does not.
         const LEASE_CHECK_MS: u64 = 250;
         let idle = self.idle_since.map(|_| IDLE_CHECK_MS);
-        let now = if self.leases.is_empty() { 0 } else { now_ms() };
+        let now = if self.leases.is_empty() { 0 } else { since_boot_ms() };
         // A killed process is checked again until it is reaped.
         let lease = self.leased().map(|(until, _)| until.saturating_sub(now).clamp(RETRY_MS, LEASE_CHECK_MS)).min();
-        let freeze = self.freezes.first_deadline().map(|until| until.saturating_sub(now_ms()).min(LEASE_CHECK_MS));
+        let freeze =
+            self.freezes.first_deadline().map(|until| until.saturating_sub(since_boot_ms()).min(LEASE_CHECK_MS));
         let pending_hello = self.pending_hello.map(|(_, until)| until.saturating_duration_since(Instant::now()));
         let pending_hello = pending_hello.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(RETRY_MS));
         let wait = idle.into_iter().chain(lease).chain(freeze).chain(pending_hello).min()?;

@@ -8,7 +8,7 @@ use skep_store::View;
 
 use super::restore;
 use super::run::{GivenUp, HOST_AWAITED, Run, Scene};
-use crate::volumes::record::{node_name, report};
+use crate::volumes::record::report;
 
 pub(super) const CANCELLED: &str = "it was cancelled";
 
@@ -54,7 +54,7 @@ fn state<'a>(view: &'a View, run: &Run, name: &str, part: &Part) -> Option<&'a J
 
 /// The reason why a part cannot succeed any more.
 fn failure(scene: &mut Scene<'_>, run: &Run, name: &str, part: &Part, state: Option<&JobState>) -> Option<String> {
-    let host = node_name(scene.view, &part.node);
+    let host = scene.view.node_name(&part.node);
     if let Some(JobState::Failed(reason)) = state {
         return Some(format!("{host}: {reason:.1000}"));
     }
@@ -107,7 +107,7 @@ fn succeed(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: &Part, result
     if let (Job::Save { details, .. }, JobResult::Saved { snapshot, .. }) = (&part.job, result)
         && snapshot.details.folder != details.folder
     {
-        let host = node_name(scene.view, &part.node);
+        let host = scene.view.node_name(&part.node);
         return fail(
             scene,
             run,

@@ -16,7 +16,7 @@ use skep_store::View;
 use super::run::{HOST_AWAITED, Run, Scene};
 use crate::fit::Destinations;
 use crate::volumes::moves;
-use crate::volumes::record::{Record, is_homeless_somewhere, is_ready, node_name, report};
+use crate::volumes::record::{Record, is_homeless_somewhere, is_ready, report};
 use crate::volumes::uses::tasks_on;
 
 /// Time after a task's end in which its host may still report that the task has the volume.
@@ -111,7 +111,7 @@ fn shares_folder(
     if is_here(name) || last_good.is_some_and(|last| last.host == snapshot.host) {
         return Ok(true);
     }
-    Err(format!("{folder} on {} has the data of {other}; choose another node with --node", node_name(scene.view, node)))
+    Err(format!("{folder} on {} has the data of {other}; choose another node with --node", scene.view.node_name(node)))
 }
 
 /// Returns a node for each volume. The volumes of a group get the same.
@@ -123,7 +123,7 @@ fn choose_nodes(
     let view = scene.view;
     let can_restore = |node: &NodeId| is_ready(view, node) && report(view, node).is_some();
     if let Some(node) = requested.filter(|node| !can_restore(node)) {
-        return Err(format!("{} is down, or runs a release of skep that cannot restore", node_name(view, node)));
+        return Err(format!("{} is down, or runs a release of skep that cannot restore", view.node_name(node)));
     }
     let mut destinations = Destinations::new(view);
     let mut chosen: BTreeMap<&String, NodeId> = BTreeMap::new();

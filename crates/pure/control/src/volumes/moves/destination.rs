@@ -8,7 +8,7 @@ use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
-use crate::volumes::record::{Record, is_ready, node_name, report, too_old};
+use crate::volumes::record::{Record, is_ready, report, too_old};
 use crate::volumes::uses::{Group, can_keep, reason_to_stay_apart};
 
 pub(in crate::volumes) enum Verdict {
@@ -73,7 +73,7 @@ pub(in crate::volumes) fn choose(
     };
     let is_home_already = leaving.len() < volumes.len();
     let refusal = if is_home_already { None } else { destinations.refusal(&group.slots(), to) };
-    let target = node_name(view, to);
+    let target = view.node_name(to);
     match refusal {
         _ if view.is_node_lost(to) => Verdict::Impossible(format!("{target} is down")),
         _ if !is_ready(view, to) => Verdict::Wait,

@@ -12,7 +12,7 @@ use super::{cancel, fail, handover};
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
 use crate::volumes::orders::stop_within;
-use crate::volumes::record::{Record, Records, is_ready, node_name, report};
+use crate::volumes::record::{Record, Records, is_ready, report};
 use crate::volumes::uses::{Group, Use, Uses, can_keep};
 
 /// The hosts report a last round that fails. This limit is for one that hangs: so long, and as much longer as reading
@@ -80,9 +80,9 @@ fn has_caught_up(view: &View, volume: &Record, moving: &Move) -> bool {
 /// The reason why a move cannot succeed any more.
 fn failure(plan: &mut Plan, volume: &Record, moving: &Move) -> Option<String> {
     let view = plan.view().clone();
-    let (home, target) = (volume.status.home.node()?, node_name(&view, &moving.to));
+    let (home, target) = (volume.status.home.node()?, view.node_name(&moving.to));
     if let Some(lost) = [home, &moving.to].into_iter().find(|node| view.is_node_lost(node)) {
-        return Some(format!("{} went down during the move to {target}", node_name(&view, lost)));
+        return Some(format!("{} went down during the move to {target}", view.node_name(lost)));
     }
     if let Some(ArrivalState::Failed(reason)) = arrival(&view, volume, moving) {
         return Some(format!("{target} cannot copy the volume {}: {reason:.1000}", volume.name));

@@ -14,7 +14,7 @@ use super::seconds::MOST_COPIES;
 use crate::plan::Plan;
 use crate::volumes::moves::{last_round_limit, may_pause, retry_delay};
 use crate::volumes::pairs::host_problem;
-use crate::volumes::record::{Record, Records, is_ready, node_name, report};
+use crate::volumes::record::{Record, Records, is_ready, report};
 use crate::volumes::rollouts::defers_pause;
 use crate::volumes::uses::{Group, Uses};
 
@@ -74,7 +74,7 @@ pub(super) fn obstacle(view: &View, volume: &Record, wish: CopiesWish) -> Option
     if volume.status.replication.conversion.is_none() && report(view, home)?.block_copies.len() >= MOST_COPIES {
         return Some(format!(
             "{} has {MOST_COPIES} such copies already; move the volume to another node",
-            node_name(view, home)
+            view.node_name(home)
         ));
     }
     let data = volume.bytes(view)?;
@@ -112,7 +112,7 @@ fn begin(plan: &mut Plan, volume: &mut Record, report: &HostVolumes) {
 
 fn failure(plan: &mut Plan, volume: &Record, conversion: &Conversion, new: &PairSide) -> Option<String> {
     let view = &plan.view().clone();
-    let host = node_name(view, &new.node);
+    let host = view.node_name(&new.node);
     if let Some(ArrivalState::Failed(reason)) = report(view, &new.node)?.arrival(&volume.name, conversion.epoch) {
         return Some(format!("{host}: {reason:.1000}"));
     }

@@ -13,7 +13,7 @@ use crate::fit::Destinations;
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
 use crate::volumes::pairs::host_problem;
-use crate::volumes::record::{Record, Records, node_name};
+use crate::volumes::record::{Record, Records};
 use crate::volumes::standby;
 use crate::volumes::uses::{Group, can_keep};
 
@@ -104,5 +104,5 @@ pub(super) fn reason_for_none(view: &View, records: &Records, group: &Group<'_>,
     };
     let reason =
         reason.unwrap_or_else(|| "add one that is up, has room and meets the constraints of its services".to_owned());
-    Some(format!("no node beside {} can keep a copy: {reason}", node_name(view, home)))
+    Some(format!("no node beside {} can keep a copy: {reason}", view.node_name(home)))
 }
