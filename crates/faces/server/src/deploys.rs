@@ -64,13 +64,9 @@ async fn build_on(state: &ServerState, caller: &ImageCaller, node: &str, build: 
         head.body(Body::from_stream(build.context)).map_err(|error| ApiError::internal(error.to_string()))?;
     caller.hand_over(&mut request)?;
     let node = state.node().node_inspect(node)?.id;
-    let response = remote::connect(state, &node)
-        .await?
-        .send_request(request)
-        .await
-        .map_err(|error| remote::connection_lost(&node, &error))?;
+    let response = remote::request(state, &node, request).await?;
     let is_refused = !response.status().is_success();
-    let body = StreamReader::new(body_stream(Body::new(response.into_body())));
+    let body = StreamReader::new(body_stream(response.into_body()));
     let messages = FramedRead::new(body, LinesCodec::new_with_max_length(MAX_LINE_BYTES)).map(move |line| {
         match line.ok().and_then(|line| serde_json::from_str::<Value>(&line).ok()) {
             Some(refusal) if is_refused => json!({ "error": refusal["message"] }),

@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, select};
 use hyper_util::rt::TokioIo;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skep_api::ApiVersion;
 use skep_api::container::CreatedExec;
@@ -28,12 +29,25 @@ use crate::state::ServerState;
 /// An HTTP connection to a node's API.
 pub(crate) type NodeApi = hyper::client::conn::http1::SendRequest<Body>;
 
-pub(crate) fn connection_lost(node_id: &NodeId, error: &hyper::Error) -> ApiError {
+fn connection_lost(node_id: &NodeId, error: &hyper::Error) -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("lost the connection to node {node_id}: {error}"))
 }
 
 pub(crate) async fn connect(state: &ServerState, node_id: &NodeId) -> Result<NodeApi> {
     handshake(state.node().reach(node_id).await?).await.map_err(|error| connection_lost(node_id, &error))
+}
+
+/// Sends one request to a node on a new connection. Returns the response with any status, and has no time limit.
+pub(crate) async fn request(state: &ServerState, node_id: &NodeId, request: Request<Body>) -> Result<Response<Body>> {
+    let response = connect(state, node_id).await?.send_request(request).await;
+    Ok(response.map_err(|error| connection_lost(node_id, &error))?.map(Body::new))
+}
+
+/// Builds a POST request with a JSON body, for another node.
+pub(crate) fn json_post(path: &str, body: &impl Serialize) -> Result<Request<Body>> {
+    let body = serde_json::to_vec(body).map_err(|error| ApiError::internal(error.to_string()))?;
+    let head = Request::post(path).header("host", "skep").header("content-type", "application/json");
+    head.body(Body::from(body)).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 pub(crate) async fn handshake(connection: tokio::io::DuplexStream) -> hyper::Result<NodeApi> {

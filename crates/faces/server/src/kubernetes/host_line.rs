@@ -1,6 +1,6 @@
 //! Sends an order to the host of a container.
 
-use axum::body::{Body, to_bytes};
+use axum::body::to_bytes;
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use skep_api::ErrorResponse;
@@ -17,8 +17,7 @@ const MAX_ERROR_BYTES: usize = 64 << 10;
 pub(super) async fn send(state: &ServerState, errand: &Errand, handshake: HeaderMap) -> Result<Response> {
     let mut request = on_host::request(&errand.container_id, &errand.order)?;
     request.headers_mut().extend(handshake);
-    let response = remote::connect(state, &errand.node_id).await?.send_request(request).await;
-    let response = response.map_err(|error| remote::connection_lost(&errand.node_id, &error))?.map(Body::new);
+    let response = remote::request(state, &errand.node_id, request).await?;
     let status = response.status();
     if matches!(status, StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
         return Ok(response);

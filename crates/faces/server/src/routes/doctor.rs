@@ -2,9 +2,7 @@
 //! the same time.
 
 use axum::Json;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::Request;
 use futures_util::future::join_all;
 use skep_control::doctor::ProbedHost;
 use skep_model::doctor::{Diagnosis, Exposure, Finding, HostCheck, ProbeReport, ProbeRequest};
@@ -100,9 +98,7 @@ async fn ask_all(state: &ServerState, requests: Vec<(ProbedHost, ProbeRequest)>)
 
 /// Returns the host's report, and the time by which its clock is ahead of ours.
 async fn ask(connection: Result<remote::NodeApi>, request: &ProbeRequest) -> Result<(ProbeReport, i64)> {
-    let body = serde_json::to_vec(request).map_err(|error| ApiError::internal(error.to_string()))?;
-    let request = Request::post(PROBE).header("host", "skep").header("content-type", "application/json");
-    let request = request.body(Body::from(body)).map_err(|error| ApiError::internal(error.to_string()))?;
+    let request = remote::json_post(PROBE, request)?;
     let sent = now();
     let report: ProbeReport = remote::request_json(connection?, request).await?;
     let ahead = (report.at.0 - sent.0) / 1_000_000;

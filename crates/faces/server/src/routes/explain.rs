@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::Request;
 use futures_util::future::join_all;
 use skep_model::NodeId;
 use skep_model::explain::{Explanation, MAX_PROBED, TaskProbeReport, TaskProbeRequest};
@@ -83,9 +81,7 @@ async fn ask(state: &ServerState, node_id: &NodeId, request: &TaskProbeRequest) 
     if state.node().info().node_id.as_ref() == Some(node_id) {
         return Ok(probe_here(state.clone(), request.clone()).await);
     }
-    let body = serde_json::to_vec(request).map_err(|error| ApiError::internal(error.to_string()))?;
-    let request = Request::post(PROBE).header("host", "skep").header("content-type", "application/json");
-    let request = request.body(Body::from(body)).map_err(|error| ApiError::internal(error.to_string()))?;
+    let request = remote::json_post(PROBE, request)?;
     remote::request_json(remote::connect(state, node_id).await?, request).await
 }
 

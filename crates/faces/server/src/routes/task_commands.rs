@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
-use axum::http::Request;
 use futures_util::StreamExt;
 use skep_engine::EngineError;
 use skep_engine::container::ExecConfig;
@@ -39,8 +38,7 @@ pub(crate) async fn on_node(
     command: CommandRequest,
 ) -> Result<CommandResult, String> {
     let answered = async {
-        let request = Request::post(PATH).header("host", "skep").header("content-type", "application/json");
-        let request = request.body(Body::from(serde_json::to_vec(&command)?))?;
+        let request = remote::json_post(PATH, &command).map_err(|error| error.message)?;
         let mut connection = connect_patiently(&state, &node_id).await.map_err(|error| error.message)?;
         let (head, body) = connection.send_request(request).await?.into_parts();
         head.status.is_success().then_some(()).ok_or_else(|| head.status.to_string())?;

@@ -20,7 +20,7 @@ use tokio_stream::StreamExt;
 use super::lines::{self, LINES, Progress};
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, header};
-use crate::remote::{connect, connection_lost};
+use crate::remote;
 use crate::route::{FORM_BYTES, Forward, Need, Route, delete, doc, get, post, put};
 use crate::routes::image_transfer::body_stream;
 use crate::state::ServerState;
@@ -123,13 +123,12 @@ impl Host<'_> {
         let uri = format!("{PATH}?{ORDER}={}", utf8_percent_encode(&order.to_string(), NON_ALPHANUMERIC));
         let request = Request::builder().method(method).uri(uri).header("host", "skep").body(body);
         let request = request.map_err(|error| ApiError::invalid(error.to_string()))?;
-        let mut connection = connect(self.state, self.id).await?;
-        let answer = connection.send_request(request).await.map_err(|error| connection_lost(self.id, &error))?;
+        let answer = remote::request(self.state, self.id, request).await?;
         let status = answer.status();
         if status.is_success() {
-            return Ok(answer.map(Body::new));
+            return Ok(answer);
         }
-        let body = axum::body::to_bytes(Body::new(answer.into_body()), FORM_BYTES).await.unwrap_or_default();
+        let body = axum::body::to_bytes(answer.into_body(), FORM_BYTES).await.unwrap_or_default();
         let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
         let reason = refusal["message"].as_str().unwrap_or("the volume's node gave no reason; see its log");
         Err(ApiError::new(status, reason))
