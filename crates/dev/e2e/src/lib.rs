@@ -480,8 +480,3 @@ fn tar_of(folder: &tempfile::TempDir) -> Vec<u8> {
         Command::new("tar").arg("-C").arg(folder.path()).args(["--owner=0", "--group=0", "-cf", "-", "."]).output();
     tar.expect("tar is installed").stdout
 }
-
-/// First column of a table, without the header.
-pub fn first_column(table: &str) -> Vec<&str> {
-    table.lines().skip(1).filter_map(|l| l.split_whitespace().next()).collect()
-}

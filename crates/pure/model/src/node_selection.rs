@@ -99,10 +99,6 @@ impl TaskSpec {
         Some(pod.scheduling.as_deref().unwrap_or(&NO_RULES))
     }
 
-    pub fn selects_node(&self, node: &Node) -> bool {
-        self.scheduling().is_none_or(|rules| rules.nodes.allows(node))
-    }
-
     /// See [`Scheduling::tolerates`].
     pub fn tolerates(&self, node: &Node, least: TaintEffect) -> bool {
         self.scheduling().is_none_or(|rules| rules.tolerates(node, least))

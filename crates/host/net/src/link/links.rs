@@ -211,10 +211,6 @@ impl Links {
         self.change(LinkUnspec::new_with_index(index).up().build())
     }
 
-    pub fn set_down(&self, index: u32) -> io::Result<()> {
-        self.change(LinkUnspec::new_with_index(index).down().build())
-    }
-
     /// The link must be down.
     pub fn rename(&self, index: u32, name: &str) -> io::Result<()> {
         self.change(LinkUnspec::new_with_index(index).name(name).build())

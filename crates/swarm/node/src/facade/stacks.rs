@@ -1,12 +1,12 @@
-//! Deploys, plans, rolls back and removes stacks, and sets secrets and configs.
+//! Deploys, plans, rolls back and removes stacks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use skep_access::{
-    BlobKind, Caller, Deployment, Facts, FoundImage, ImageQuery, Intent, MissingImage, Reply, StackRollback,
-    WantedRevision, may_change_stack, stack_basis,
+    Caller, Deployment, Facts, FoundImage, ImageQuery, Intent, MissingImage, Reply, StackRollback, WantedRevision,
+    may_change_stack, stack_basis,
 };
 use skep_cluster::{NodeError, Result};
 use skep_image::ImageError;
@@ -109,19 +109,6 @@ impl Node {
     pub async fn stack_remove(&self, caller: &Caller, name: &str) -> Result<()> {
         self.check_stack_access(caller, name).await?;
         self.write(caller, Intent::RemoveStack { name: name.to_owned() }).await.map(drop)
-    }
-
-    /// Creates the secret or config, or makes a new version of it and moves its users to that.
-    #[boxed]
-    pub async fn blob_set(
-        &self,
-        caller: &Caller,
-        kind: BlobKind,
-        name: &str,
-        data: SecretBytes,
-        author: &str,
-    ) -> Result<Reply> {
-        self.write(caller, Intent::SetBlob { kind, name: name.to_owned(), data, author: author.to_owned() }).await
     }
 
     /// Checks the caller's role, and that every host's release knows stacks.
