@@ -13,5 +13,6 @@ mod tests;
 
 pub(crate) use self::endpoints::{EndpointSlices, Endpoints};
 pub(crate) use self::policies::Policies;
+pub(crate) use self::ports::protocol;
 pub(crate) use self::service_status::problems;
 pub(crate) use self::services::Services;

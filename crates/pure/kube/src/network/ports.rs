@@ -11,7 +11,7 @@ pub(super) fn key_of(object: &Value) -> String {
     format!("{}/{}", object.namespace(), object.name())
 }
 
-pub(super) fn protocol(port: &Value) -> Protocol {
+pub(crate) fn protocol(port: &Value) -> Protocol {
     match port["protocol"].text() {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,

@@ -8,13 +8,14 @@ use skep_model::kubernetes::POD_NETWORK;
 use skep_model::network::HOST;
 use skep_model::pod_identity::NamedPort;
 use skep_model::service::{
-    EndpointSpec, NetworkAttachmentConfig, PortConfig, Protocol, PublishMode, ResolutionMode, ServiceSpec,
+    EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, ResolutionMode, ServiceSpec,
 };
 use skep_model::task::DnsConfig;
 
 use super::values::{containers, number};
 use crate::json::Json;
 use crate::names;
+use crate::network::protocol;
 use crate::write::Write;
 
 pub(super) fn compile(write: &mut Write<'_>, pod: &Value, place: &str, spec: &mut ServiceSpec) -> Result<(), Status> {
@@ -42,14 +43,6 @@ fn present_dns(write: &Write<'_>, spec: &ServiceSpec) -> Option<DnsConfig> {
 
 fn ports(pod: &Value) -> impl Iterator<Item = &Value> {
     containers(pod).flat_map(|container| container["ports"].items())
-}
-
-fn protocol(port: &Value) -> Protocol {
-    match port["protocol"].text() {
-        "UDP" => Protocol::Udp,
-        "SCTP" => Protocol::Sctp,
-        _ => Protocol::Tcp,
-    }
 }
 
 pub(super) fn named_ports(pod: &Value) -> Vec<NamedPort> {
