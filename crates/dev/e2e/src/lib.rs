@@ -304,6 +304,11 @@ impl Lab {
         Path::new(self.socket(node)).ancestors().nth(2).expect("<lab>/<node>/run/docker.sock").join("data")
     }
 
+    /// The folder with the files of a volume on a host.
+    pub fn volume_data(&self, node: usize, volume: &str) -> PathBuf {
+        self.data_root(node).join("volumes").join(volume).join("_data")
+    }
+
     /// Runs `skep lab VERB --name … arguments`.
     pub fn lab(&self, words: &[&str]) -> Ran {
         let mut all = vec!["lab", words[0], "--name", &self.name];
@@ -479,4 +484,9 @@ fn tar_of(folder: &tempfile::TempDir) -> Vec<u8> {
     let tar =
         Command::new("tar").arg("-C").arg(folder.path()).args(["--owner=0", "--group=0", "-cf", "-", "."]).output();
     tar.expect("tar is installed").stdout
+}
+
+/// Returns the value of a line in the answer of `skep/whoami`, such as `Hostname:`. It is empty if the line is missing.
+pub fn field<'a>(answer: &'a str, name: &str) -> &'a str {
+    answer.lines().find_map(|line| line.strip_prefix(name)).map(str::trim).unwrap_or_default()
 }

@@ -47,7 +47,7 @@ fn adopt_takes_no_copy_that_may_be_outdated_and_skips_only_what_is_equal() {
     lab.on(1, &["tar", "--xattrs", "--xattrs-include=trusted.*", "-xf", archive, "-C", root]).ok();
     let in_root = |script: &str| lab.on(1, &["sh", "-ec", &format!("cd {root}; {script}")]);
     let adopt = |flags: &str| in_root(&format!("{} adopt --from . {flags}", skep.display()));
-    let row = |volume: &str| std::fs::read_to_string(lab.data_root(1).join(format!("volumes/{volume}/_data/row"))).ok();
+    let row = |volume: &str| std::fs::read_to_string(lab.volume_data(1, volume).join("row")).ok();
 
     in_root("mkdir swarm; touch swarm/docker-state.json").ok();
     adopt("--current date").fails("dockerd has no volume");

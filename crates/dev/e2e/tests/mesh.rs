@@ -5,11 +5,7 @@ use std::collections::BTreeSet;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use skep_e2e::{LATER, Lab, Ran, SOON, eventually};
-
-fn field<'a>(answer: &'a str, name: &str) -> &'a str {
-    answer.lines().find_map(|l| l.strip_prefix(name)).map(str::trim).unwrap_or_default()
-}
+use skep_e2e::{LATER, Lab, Ran, SOON, eventually, field};
 
 /// Number of different tasks that answer these requests; 0 if one request fails.
 fn answering(requests: usize, ask: impl Fn() -> Ran) -> usize {

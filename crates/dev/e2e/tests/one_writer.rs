@@ -49,7 +49,7 @@ fn a_host_starts_no_task_while_the_container_of_its_slot_still_stops() {
     lab.give_busybox();
     let flags =
         format!("--constraint node.hostname==node2 --mount src=data,dst=/data --stop-grace-period 10m {WRITER}");
-    let data = lab.data_root(2).join("volumes/data/_data");
+    let data = lab.volume_data(2, "data");
     let hold = || std::fs::write(data.join("hold"), "").expect("a file");
     let release = || std::fs::remove_file(data.join("hold")).expect("it was there");
     let await_waiting = || {

@@ -28,7 +28,7 @@ fn removing_skep_ends_containers_in_order_and_leaves_nothing_but_data() {
     let script = "trap 'busybox nslookup site > /d/answer && mv /d/answer /d/stopped; exit' INT; touch /d/ready; while :; do sleep 0.1; done";
     let words = ["run", "-d", "--name", "db", "--network", "app", "--stop-signal", "INT", "-v", "db:/d", "busybox"];
     lab.docker_words(1, &[&words[..], &["sh", "-c", script]].concat()).ok();
-    let volume = lab.data_root(1).join("volumes/db/_data");
+    let volume = lab.volume_data(1, "db");
     eventually(SOON, "it listens to signals", || volume.join("ready").exists());
 
     let daemon = lab.on(1, &["sh", "-c", "tr '\\0' ' ' < /proc/$(cat /run/skep.pid)/cmdline"]).ok();

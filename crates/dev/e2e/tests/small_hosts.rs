@@ -115,7 +115,7 @@ fn on_a_full_disk_a_lone_manager_names_what_can_go_and_starts_stops_and_purges()
     project.exits(0, DEPLOY);
     project.inside("db", "head -c 1000000 /dev/urandom >/data/0; for i in $(seq 30); do cp /data/0 /data/$i; done");
     project.exits(0, "skep backup now; skep backup restore shop_data --yes");
-    let growth = shell.lab.data_root(1).join("volumes/shop_data/_data/growth");
+    let growth = shell.lab.volume_data(1, "shop_data").join("growth");
     let fill = || {
         let script = format!("cat /dev/zero >>{0}; sync; cat /dev/zero >>{0}", growth.display());
         shell.lab.on(1, &["sh", "-c", &script]).fails("No space left");

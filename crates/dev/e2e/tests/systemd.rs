@@ -205,7 +205,7 @@ fn a_unit_starts_reloads_and_restarts_the_daemon_without_harm_to_containers() {
 
     // The host shuts down.
     let script = "trap 'echo INT > /d/signal; exit 0' INT; trap 'echo TERM > /d/signal' TERM; touch /d/ready; while :; do sleep 0.1; done";
-    let written = |policy: &str, file: &str| lab.data_root(1).join("volumes").join(policy).join("_data").join(file);
+    let written = |policy: &str, file: &str| lab.volume_data(1, policy).join(file);
     for policy in ["always", "on-failure", "no"] {
         let volume = format!("{policy}:/d");
         let words =
@@ -260,8 +260,7 @@ fn a_pod_stops_in_order_with_its_host_and_comes_back() {
             "--label=skep.hook.pre-stop=echo hook >>/d/log",
         ],
     );
-    let read =
-        |file: &str| std::fs::read_to_string(lab.data_root(1).join("volumes/dd/_data").join(file)).unwrap_or_default();
+    let read = |file: &str| std::fs::read_to_string(lab.volume_data(1, "dd").join(file)).unwrap_or_default();
     eventually(LATER, "both listen to signals", || read("starts").lines().count() == 2);
 
     unit.set_state("stopping");

@@ -8,11 +8,7 @@ use std::time::{Duration, Instant};
 
 use skep_e2e::load::{Load, get};
 use skep_e2e::service::words;
-use skep_e2e::{LATER, Lab, SOON, eventually};
-
-fn field<'a>(answer: &'a str, name: &str) -> &'a str {
-    answer.lines().find_map(|l| l.strip_prefix(name)).map(str::trim).unwrap_or_default()
-}
+use skep_e2e::{LATER, Lab, SOON, eventually, field};
 
 fn create(lab: &Lab, name: &str, line: &str) {
     let mut all = vec!["service", "create", "--detach", "--no-resolve-image", "--name", name];

@@ -76,7 +76,7 @@ fn twenty_backups_of_a_busy_database_and_one_of_its_dump_all_have_balances_that_
     swarm.soon("docker service inspect --format '{{.UpdateStatus.State}}' db", "completed");
     swarm.soon("psql -tc \"$BALANCES\"", "agree=true");
     swarm.sh("skep volume backup data; skep volume restore data --force --as dump").ok();
-    let dump = swarm.data(1, "dump").join("db.sql");
+    let dump = swarm.lab.volume_data(1, "dump").join("db.sql");
     drop(load);
     swarm.sh("pgbench --initialize --init-steps d").ok();
     swarm.sh(&format!("psql --quiet -v ON_ERROR_STOP=1 --file {}", dump.display())).ok();

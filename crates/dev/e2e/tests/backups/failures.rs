@@ -57,7 +57,7 @@ fn a_full_or_absent_target_a_wrong_key_and_a_failed_hook_raise_alerts_and_keep_t
 
     assert_eq!((swarm.snapshots("rows"), swarm.container(1, "db")), (good, container.clone()));
     swarm.sh("skep volume restore rows --force --as before").ok();
-    assert_eq!(std::fs::read_to_string(swarm.data(1, "before").join("file")).expect("the file"), "good\n");
+    assert_eq!(std::fs::read_to_string(swarm.lab.volume_data(1, "before").join("file")).expect("the file"), "good\n");
     swarm.on_host("cp -a target copy");
     let report = swarm.restic("--no-lock --repo copy", "rows", "check --read-data");
     assert!(report.contains("no errors were found"), "{report}");

@@ -79,7 +79,10 @@ fn the_newer_release_does_not_start_on_the_old_data_when_the_rollback_fails() {
     shop.deploy(0);
     has(&shop.exits(4, "skep rollback shop --with-data --force"), &["shop_data has its old data"]);
     swarm.soon("skep explain shop_app", "has the data of another release");
-    assert_eq!(std::fs::read_to_string(swarm.data(1, "shop_data").join("rows")).unwrap(), "schema v1\nstart v1\n");
+    assert_eq!(
+        std::fs::read_to_string(swarm.lab.volume_data(1, "shop_data").join("rows")).unwrap(),
+        "schema v1\nstart v1\n"
+    );
     shop.deploy(0);
     assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");
 }

@@ -40,7 +40,7 @@ impl Drop for Upload {
 
 impl Swarm {
     fn lines(&self, host: usize, volume: &str) -> u64 {
-        self.data(host, volume).join("log").metadata().map_or(0, |log| log.len())
+        self.lab.volume_data(host, volume).join("log").metadata().map_or(0, |log| log.len())
     }
 
     fn begin_upload(&self, file: &str) -> Upload {
@@ -48,7 +48,7 @@ impl Swarm {
         let mut copy = self.lab.docker_command(1, &["cp", "-", &format!("{}:/data", self.container(1, "game_ping"))]);
         let mut upload = Upload(copy.stdin(Stdio::piped()).spawn().expect("docker runs"));
         upload.0.stdin.as_mut().expect("piped").write_all(&archive[..1 << 20]).expect("docker reads");
-        eventually(LATER, "the upload has begun", || self.data(1, "game_ping").join(file).exists());
+        eventually(LATER, "the upload has begun", || self.lab.volume_data(1, "game_ping").join(file).exists());
         upload
     }
 

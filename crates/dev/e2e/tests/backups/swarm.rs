@@ -1,7 +1,6 @@
 //! A lab with a backup target, and questions about its snapshots.
 
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
 
 use serde_json::Value;
 use skep_e2e::shell::Shell;
@@ -101,10 +100,6 @@ impl Swarm {
     #[track_caller]
     pub(crate) fn await_status(&self, row: &str) {
         self.soon("skep backup status --format '[{{.Name}} {{.Protection}} {{.Schedule}}]'", &format!("[{row}]"));
-    }
-
-    pub(crate) fn data(&self, host: usize, volume: &str) -> PathBuf {
-        self.lab.data_root(host).join("volumes").join(volume).join("_data")
     }
 
     /// Runs restic on a volume's repository, with nothing of skep but the password. `target` ends with its URL.

@@ -43,13 +43,13 @@ impl Swarm {
         self.write("shop.yml", STACK);
         self.sh("echo sesame >word; docker stack deploy --resolve-image never -c shop.yml shop").ok();
         self.lab.await_running("shop_db", 1);
-        self.sh(&format!("cd {}; {FILL}", self.data(1, VOLUME).display())).ok();
-        self.describe(&self.data(1, VOLUME))
+        self.sh(&format!("cd {}; {FILL}", self.lab.volume_data(1, VOLUME).display())).ok();
+        self.describe(&self.lab.volume_data(1, VOLUME))
     }
 
     #[track_caller]
     fn assert_restored(&self, host: usize, volume: &str, original: &str) {
-        let data = self.data(host, volume);
+        let data = self.lab.volume_data(host, volume);
         assert_eq!(self.describe(&data), original);
         let sparse = data.join("sparse").metadata().expect("the sparse file");
         assert!(sparse.blocks() * 512 < sparse.len() / 2, "the holes are filled");

@@ -9,7 +9,7 @@ const COUNTS_STARTS: &str = "--stop-signal KILL busybox sh -c 'echo start >>/dat
 
 #[track_caller]
 fn await_starts(swarm: &Swarm, host: usize, volume: &str, expected: usize) {
-    let file = swarm.data(host, volume).join("starts");
+    let file = swarm.lab.volume_data(host, volume).join("starts");
     eventually(LATER, &format!("{expected} starts on node{host}"), || {
         std::fs::read_to_string(&file).is_ok_and(|starts| starts.lines().count() == expected)
     });
@@ -83,10 +83,10 @@ fn a_task_starts_empty_only_after_a_user_gave_its_data_up() {
     await_starts(&swarm, 2, "rows", 2);
 
     remove_service(&swarm, 2);
-    std::fs::remove_dir_all(swarm.data(2, "rows")).expect("the data is deleted");
+    std::fs::remove_dir_all(swarm.lab.volume_data(2, "rows")).expect("the data is deleted");
     create();
     swarm.soon("docker service ps --no-trunc db", "skep volume forget rows");
-    assert!(!swarm.data(2, "rows").exists());
+    assert!(!swarm.lab.volume_data(2, "rows").exists());
     swarm.sh("skep volume forget --force rows").ok();
     await_starts(&swarm, 2, "rows", 1);
 

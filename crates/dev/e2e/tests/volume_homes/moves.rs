@@ -25,7 +25,7 @@ impl<'a> Writer<'a> {
     }
 
     fn counter(&self, host: usize) -> Option<u64> {
-        let bytes = std::fs::read(self.swarm.data(host, "rows").join("counter")).ok()?;
+        let bytes = std::fs::read(self.swarm.lab.volume_data(host, "rows").join("counter")).ok()?;
         Some(u64::from_ne_bytes(bytes.try_into().ok()?))
     }
 
@@ -63,15 +63,15 @@ fn a_drain_a_constraint_and_a_command_move_the_data_with_all_its_services() {
         swarm.await_on("reader", host);
     };
     assert_all_on(first);
-    std::os::unix::fs::chown(swarm.data(first, "rows"), Some(70), Some(71)).expect("tests run as root");
-    std::fs::set_permissions(swarm.data(first, "rows"), PermissionsExt::from_mode(0o750)).expect("a mode");
+    std::os::unix::fs::chown(swarm.lab.volume_data(first, "rows"), Some(70), Some(71)).expect("tests run as root");
+    std::fs::set_permissions(swarm.lab.volume_data(first, "rows"), PermissionsExt::from_mode(0o750)).expect("a mode");
     let description = |host| swarm.lab.docker(host, "volume inspect --format {{.CreatedAt}}{{.Labels}} rows").ok();
     let described = description(first);
 
     // conformance: differs | docker node update --availability drain, with a volume | the data moves with the task
     swarm.lab.change(1, &format!("node update --availability drain node{first}"));
     assert_all_on(second);
-    let root = std::fs::metadata(swarm.data(second, "rows")).expect("the data");
+    let root = std::fs::metadata(swarm.lab.volume_data(second, "rows")).expect("the data");
     assert_eq!((root.uid(), root.gid(), root.mode() & 0o7777), (70, 71, 0o750));
     assert_eq!(description(second), described);
     swarm.soon("skep volume ls --format '{{.Name}} {{.Copies}}'", &format!("rows node{first}"));
@@ -91,13 +91,13 @@ fn a_host_that_dies_during_a_move_leaves_one_home_with_all_data() {
     let (lab, writer) = (&swarm.lab, Writer::start(&swarm));
     swarm.create("holder", "rows", HOLDS_ITS_STOP);
     let begin_to_move = |from: usize| {
-        let data = swarm.data(from, "rows");
+        let data = swarm.lab.volume_data(from, "rows");
         eventually(LATER, "the holder is ready for its signal", || std::fs::remove_file(data.join("trapped")).is_ok());
         std::fs::write(data.join("hold"), "").expect("a file");
         swarm.sh(&format!("skep volume move --detach rows node{}", other(from))).ok();
         swarm.soon("skep volume inspect --format '{{.Moving.Phase}}' rows", "finishing");
     };
-    let release = |from| std::fs::remove_file(swarm.data(from, "rows").join("hold")).expect("it was there");
+    let release = |from| std::fs::remove_file(swarm.lab.volume_data(from, "rows").join("hold")).expect("it was there");
     let first = swarm.host_of("db");
     let second = other(first);
 
@@ -136,7 +136,7 @@ fn a_mount_inside_a_volume_fails_its_move_its_standby_and_a_drain_and_stops_no_t
     let tasks = || swarm.sh("docker service ps --quiet db").ok();
     let first_task = tasks();
     let disk = swarm.lab.data_root(home).join("disk").display().to_string();
-    let point = swarm.data(home, "rows").join("archive").display().to_string();
+    let point = swarm.lab.volume_data(home, "rows").join("archive").display().to_string();
     let on_home = |script: String| swarm.lab.on(home, &["sh", "-ec", &script]).ok();
     on_home(format!("mkdir {disk} {point}; echo photo >{disk}/photo; mount --bind {disk} {point}"));
     let reason = r#"rows/_data/archive" is a mount point"#;
@@ -152,7 +152,7 @@ fn a_mount_inside_a_volume_fails_its_move_its_standby_and_a_drain_and_stops_no_t
     swarm.lab.change(1, &format!("node update --availability active node{home}"));
     on_home(format!("umount {point}; cp {disk}/photo {point}"));
     swarm.sh(&format!("skep volume move --quiet rows node{}", other(home))).ok();
-    assert!(swarm.data(other(home), "rows").join("archive/photo").exists());
+    assert!(swarm.lab.volume_data(other(home), "rows").join("archive/photo").exists());
 }
 
 #[test]
@@ -173,7 +173,8 @@ fn a_move_that_cannot_succeed_says_why_and_leaves_the_task_running() {
 
     let ballast = swarm.lab.data_root(target).join("ballast");
     let mebibytes = |count: usize| vec![1; count << 20];
-    std::fs::write(swarm.data(home, "rows").join("file"), mebibytes(DISK_MIB / 2)).expect("the home has room");
+    std::fs::write(swarm.lab.volume_data(home, "rows").join("file"), mebibytes(DISK_MIB / 2))
+        .expect("the home has room");
     std::fs::write(&ballast, mebibytes(DISK_MIB / 2)).expect("the target has room");
     swarm.sh(&move_it).fails("not enough room on the target");
     await_no_staged_copy(&swarm, target);
@@ -181,5 +182,8 @@ fn a_move_that_cannot_succeed_says_why_and_leaves_the_task_running() {
 
     std::fs::remove_file(ballast).expect("it was there");
     swarm.sh(&move_it).ok();
-    assert!(std::fs::read(swarm.data(target, "rows").join("file")).expect("it has moved") == mebibytes(DISK_MIB / 2));
+    assert!(
+        std::fs::read(swarm.lab.volume_data(target, "rows").join("file")).expect("it has moved")
+            == mebibytes(DISK_MIB / 2)
+    );
 }

@@ -44,7 +44,7 @@ fn await_standby(swarm: &Swarm, volume: &str, host: usize) {
 /// Writes a file on the home, and waits until a committed update has it.
 #[track_caller]
 fn write_through(swarm: &Swarm, volume: &str, home: usize, standby: usize, file: &str) {
-    std::fs::write(swarm.data(home, volume).join(file), "").expect("a file");
+    std::fs::write(swarm.lab.volume_data(home, volume).join(file), "").expect("a file");
     await_file(&standby_data(swarm, standby, volume).join(file));
     let written = SystemTime::now();
     eventually(LATER, "a later update", || moment(swarm, volume).is_some_and(|moment| moment > written));
@@ -79,7 +79,7 @@ fn a_home_that_dies_during_an_update_leaves_a_whole_standby_no_older_than_it_say
     let home = swarm.host_of("db");
     let standby = other(home);
     swarm.sh(&format!("docker -H $HOST{home} run --detach --name holder --volume rows:/data {IGNORES_ITS_STOP}")).ok();
-    await_file(&swarm.data(home, "rows").join("trapped"));
+    await_file(&swarm.lab.volume_data(home, "rows").join("trapped"));
     await_standby(&swarm, "rows", standby);
     write_through(&swarm, "rows", home, standby, "committed");
     let metrics = "curl -sS --unix-socket ${HOST1#unix://} http://skep/metrics";
@@ -89,7 +89,7 @@ fn a_home_that_dies_during_an_update_leaves_a_whole_standby_no_older_than_it_say
 
     // A freeze waits for a stop that is under way. So the next update stays open, with its live rounds on the disk.
     let _stopping = Following::start(lab.docker_command(home, &["stop", "-t", "600", "holder"]));
-    await_file(&swarm.data(home, "rows").join("stopping"));
+    await_file(&swarm.lab.volume_data(home, "rows").join("stopping"));
     let copy = standby_data(&swarm, standby, "rows");
     // An update that was past its live rounds when the stop began stays open without that file.
     let is_overdue = || moment(&swarm, "rows").is_some_and(|moment| age(moment) > OVERDUE);
@@ -101,7 +101,7 @@ fn a_home_that_dies_during_an_update_leaves_a_whole_standby_no_older_than_it_say
 
     swarm.says("skep volume promote --force rows", &format!("on node{standby}, which is"));
     swarm.await_on("db", standby);
-    let promoted = swarm.data(standby, "rows");
+    let promoted = swarm.lab.volume_data(standby, "rows");
     let found = || {
         let text = std::fs::read_to_string(promoted.join("found")).ok()?;
         let (in_data, in_wal) = text.trim().split_once(' ')?;
@@ -142,7 +142,7 @@ fn a_standby_takes_over_by_itself_only_if_it_is_young_enough() {
 
     swarm.lab.lab(&["kill", "node2"]).ok();
     swarm.await_on("lenient", 3);
-    assert!(swarm.data(3, "lenient").join("row").exists());
+    assert!(swarm.lab.volume_data(3, "lenient").join("row").exists());
     assert_eq!(field(&swarm, "strict", ".Home"), "node2");
 
     // The copy that did not take over is still there after a restart.
@@ -166,7 +166,7 @@ fn a_standby_follows_a_drain_and_makes_way_for_the_volume() {
 
     swarm.lab.change(1, "node update --availability drain node1");
     swarm.await_on("db", standby);
-    assert!(swarm.data(standby, "rows").join("after-the-move").exists());
+    assert!(swarm.lab.volume_data(standby, "rows").join("after-the-move").exists());
     assert!(!standby_data(&swarm, standby, "rows").exists());
 
     swarm.lab.change(1, &format!("node update --availability active node{first}"));

@@ -63,10 +63,6 @@ impl Swarm {
         self.lab.data_root(host).join("volumes")
     }
 
-    pub(crate) fn data(&self, host: usize, volume: &str) -> PathBuf {
-        self.volumes(host).join(volume).join("_data")
-    }
-
     pub(crate) fn has_volume(&self, host: usize, volume: &str) -> bool {
         self.lab.docker(host, "volume ls --quiet").ok().lines().any(|name| name == volume)
     }

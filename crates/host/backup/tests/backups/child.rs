@@ -38,10 +38,6 @@ fn line_of(job: &Job) -> String {
     serde_json::to_string(job).unwrap() + "\n"
 }
 
-fn locks(fixture: &Fixture) -> usize {
-    fs::read_dir(fixture.path("target").join(NAME).join("locks")).map_or(0, Iterator::count)
-}
-
 async fn after_progress(child: &mut Child) -> Event {
     loop {
         match child.next().await {
@@ -123,9 +119,9 @@ async fn a_cancelled_child_removes_its_lock_and_a_killed_one_leaves_no_scratch_f
     let program = program(&fixture);
     let mut child = Child::spawn(&program, &fixture.paused_job());
     assert_eq!(after_progress(&mut child).await, Event::Prepared);
-    assert!(locks(&fixture) == 1 && fixture.path("scratch").exists());
+    assert!(fixture.locks() == 1 && fixture.path("scratch").exists());
     child.cancel().await;
-    assert!(locks(&fixture) == 0 && !fixture.path("scratch").exists());
+    assert!(fixture.locks() == 0 && !fixture.path("scratch").exists());
 
     let mut child = Child::spawn(&program, &fixture.paused_job());
     assert_eq!(after_progress(&mut child).await, Event::Prepared);
@@ -162,7 +158,7 @@ fn a_child_ends_cleanly_when_nothing_reads_its_events() {
         Process(Command::new(program(&fixture)).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     // The input stays open, as that of a silent hook does.
     std::io::Write::write_all(child.0.stdin.as_mut().unwrap(), line_of(&fixture.dump_job()).as_bytes()).unwrap();
-    wait_until("the job has its lock", || locks(&fixture) == 1);
+    wait_until("the job has its lock", || fixture.locks() == 1);
     child.0.stdout = None;
     wait_until("the job has ended", || child.0.try_wait().unwrap().is_some());
     let left = files_in(&fixture.path("target").join(NAME));

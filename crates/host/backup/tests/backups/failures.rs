@@ -23,10 +23,6 @@ fn stored(fixture: &Fixture) -> Vec<PathBuf> {
     files_in(&fixture.path("target"))
 }
 
-fn locks(fixture: &Fixture) -> usize {
-    fs::read_dir(fixture.path("target").join(NAME).join("locks")).map_or(0, Iterator::count)
-}
-
 fn largest_pack(fixture: &Fixture) -> PathBuf {
     stored(fixture).into_iter().max_by_key(|file| file.metadata().unwrap().len()).unwrap()
 }
@@ -262,7 +258,7 @@ fn restic_cannot_prune_during_a_backup_and_a_backup_that_lost_its_lock_does_not_
         let (output, mut writer) = std::io::pipe().unwrap();
         let job = fixture.dump_job();
         let saving = std::thread::spawn(move || execute(&job, output));
-        wait_until("the backup has its lock", || locks(&fixture) == 1);
+        wait_until("the backup has its lock", || fixture.locks() == 1);
         meanwhile();
         writer.write_all(&[hook::frames(b"dump"), hook::end(0)].concat()).unwrap();
         saving.join().unwrap()
@@ -274,7 +270,7 @@ fn restic_cannot_prune_during_a_backup_and_a_backup_that_lost_its_lock_does_not_
         assert_fails(fixture.keep_last(), ErrorKind::Locked, "try again later");
     });
     let saved = snapshot_of(saved.unwrap());
-    assert_eq!(locks(&fixture), 0);
+    assert_eq!(fixture.locks(), 0);
 
     let unlocked = while_saving(&|| drop(output_of(&mut fixture.restic(&["unlock", "--remove-all"]))));
     assert_fails(unlocked, ErrorKind::Locked, "lock was removed");

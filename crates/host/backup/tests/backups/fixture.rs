@@ -70,6 +70,11 @@ impl Fixture {
         self.folder.path().join(relative)
     }
 
+    /// The number of locks in the repository.
+    pub(crate) fn locks(&self) -> usize {
+        fs::read_dir(self.path("target").join(NAME).join("locks")).map_or(0, Iterator::count)
+    }
+
     pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         fs::write(self.path("volume").join(name), content).unwrap();
     }
