@@ -85,8 +85,7 @@ impl Section {
         if let Some(file) = given(definition, "file") {
             input.kept.borrow_mut().push(Kept { name: name.to_owned(), mode, ..Kept::new(&scalar(file), self.place) });
         }
-        let templating =
-            input.word(definition, "template_driver", &[TEMPLATING_GOLANG])?.map(|_| TEMPLATING_GOLANG.to_owned());
+        let templating = input.word(definition, "template_driver", &[TEMPLATING_GOLANG])?.map(str::to_owned);
         Ok(BlobWish { labels: input.labels(definition), data, templating })
     }
 

@@ -77,7 +77,7 @@ fn health(input: &Input<'_>, check: &Node) -> Result<HealthConfig> {
 
 fn log_driver(input: &Input<'_>, logging: &Node) -> Result<LogDriver> {
     let known: Vec<&str> = LOG_DRIVERS.into_iter().chain(["none"]).collect();
-    let name = input.word(logging, "driver", &known)?.map_or("", |index| known[index]);
+    let name = input.word(logging, "driver", &known)?.unwrap_or("");
     Ok(LogDriver { name: name.to_owned(), options: string_map(logging, "options") })
 }
 

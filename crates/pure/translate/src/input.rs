@@ -74,11 +74,19 @@ impl Input<'_> {
         count.map(Some).ok_or_else(|| self.refuse(value, format!("{key} must be a whole number, and not negative")))
     }
 
-    /// Returns the position of the text under `key` among `words`. An absent key is `None`.
-    pub(crate) fn word(&self, node: &Node, key: &str, words: &[&str]) -> Result<Option<usize>> {
+    /// Returns the value that `choices` has for the word under `key`, in any letter case. An absent key is `None`.
+    pub(crate) fn choice<T: Copy>(&self, node: &Node, key: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
         let Some(value) = node.get(key).filter(|value| !scalar(value).is_empty()) else { return Ok(None) };
-        let refusal = || self.refuse(value, format!("{key} cannot be {}: use {}", value.shown(), words.join(", ")));
-        words.iter().position(|word| scalar(value).eq_ignore_ascii_case(word)).map(Some).ok_or_else(refusal)
+        if let Some((_, chosen)) = choices.iter().find(|(word, _)| scalar(value).eq_ignore_ascii_case(word)) {
+            return Ok(Some(*chosen));
+        }
+        let words = Vec::from_iter(choices.iter().map(|(word, _)| *word));
+        Err(self.refuse(value, format!("{key} cannot be {}: use {}", value.shown(), words.join(", "))))
+    }
+
+    /// Returns the word under `key`, spelled as in `words`. An absent key is `None`.
+    pub(crate) fn word<'w>(&self, node: &Node, key: &str, words: &[&'w str]) -> Result<Option<&'w str>> {
+        self.choice(node, key, &Vec::from_iter(words.iter().map(|word| (*word, *word))))
     }
 
     /// Returns an absolute path as seen from the project's folder, such as `conf` or `../conf`.

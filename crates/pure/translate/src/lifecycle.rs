@@ -69,7 +69,7 @@ fn replicas(input: &Input<'_>, node: &Node) -> Result<Option<u64>> {
 fn mode(input: &Input<'_>, node: &Node, is_migration: bool) -> Result<Mode> {
     const MODES: [&str; 4] = ["replicated", "replicated-job", "global", "global-job"];
     let deploy = node.get("deploy").unwrap_or(node);
-    let word = input.word(deploy, "mode", &MODES)?.map_or("", |index| MODES[index]);
+    let word = input.word(deploy, "mode", &MODES)?.unwrap_or("");
     let is_job = is_migration || word.ends_with("-job");
     let count = replicas(input, node)?;
     if word.starts_with("global") {
@@ -87,13 +87,16 @@ fn mode(input: &Input<'_>, node: &Node, is_migration: bool) -> Result<Mode> {
 }
 
 fn restart(input: &Input<'_>, node: &Node) -> Result<RestartPolicy> {
+    const CONDITIONS: [(&str, RestartCondition); 6] = [
+        ("none", RestartCondition::None),
+        ("no", RestartCondition::None),
+        ("on-failure", RestartCondition::OnFailure),
+        ("any", RestartCondition::Any),
+        ("always", RestartCondition::Any),
+        ("unless-stopped", RestartCondition::Any),
+    ];
     if let Some(policy) = node.find(&["deploy", "restart_policy"]) {
-        let condition =
-            match input.word(policy, "condition", &["none", "no", "on-failure", "any", "always", "unless-stopped"])? {
-                Some(0 | 1) => RestartCondition::None,
-                Some(2) => RestartCondition::OnFailure,
-                Some(_) | None => RestartCondition::Any,
-            };
+        let condition = input.choice(policy, "condition", &CONDITIONS)?.unwrap_or(RestartCondition::Any);
         let window = input.duration(policy, "window")?;
         return Ok(RestartPolicy {
             condition,
@@ -141,17 +144,16 @@ pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor:
 
 fn update_config(input: &Input<'_>, section: Option<&Node>, monitor: Option<Duration>) -> Result<UpdateConfig> {
     let Some(section) = section else { return Ok(UpdateConfig { monitor, ..UpdateConfig::default() }) };
-    const ACTIONS: [FailureAction; 3] = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
-    const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
+    const ACTIONS: [(&str, FailureAction); 3] =
+        [("pause", FailureAction::Pause), ("continue", FailureAction::Continue), ("rollback", FailureAction::Rollback)];
+    const ORDERS: [(&str, UpdateOrder); 2] =
+        [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
     Ok(UpdateConfig {
         parallelism: input.count(section, "parallelism")?.unwrap_or(1),
         delay: input.duration(section, "delay")?.unwrap_or(Duration::ZERO),
-        failure_action: ACTIONS
-            [input.word(section, "failure_action", &["pause", "continue", "rollback"])?.unwrap_or(0)],
+        failure_action: input.choice(section, "failure_action", &ACTIONS)?.unwrap_or(FailureAction::Pause),
         monitor: monitor.or(input.duration(section, "monitor")?),
         max_failure_ratio: section.get("max_failure_ratio").and_then(Node::as_float).unwrap_or(0.0) as f32,
-        order: input
-            .word(section, "order", &["stop-first", "start-first"])?
-            .map_or(UpdateOrder::StopFirst, |index| ORDERS[index]),
+        order: input.choice(section, "order", &ORDERS)?.unwrap_or(UpdateOrder::StopFirst),
     })
 }

@@ -13,6 +13,12 @@ use crate::template::{escape, has_action};
 use crate::values::{creates_source, given, int, scalar, string, string_map};
 
 pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut Service<'_>) -> Result<()> {
+    const TYPES: [(&str, MountKind); 4] = [
+        ("volume", MountKind::Volume),
+        ("bind", MountKind::Bind),
+        ("tmpfs", MountKind::Tmpfs),
+        ("image", MountKind::Image),
+    ];
     for item in service.node.list("volumes") {
         let target = string(item, "target");
         if !target.starts_with('/') {
@@ -26,15 +32,15 @@ pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut
             consistency: string(item, "consistency"),
             ..Mount::default()
         };
-        let mount = match input.word(item, "type", &["volume", "bind", "tmpfs", "image"])? {
-            Some(1) if local::source(input, item).is_some() => {
+        let mount = match input.choice(item, "type", &TYPES)?.unwrap_or(MountKind::Volume) {
+            MountKind::Bind if local::source(input, item).is_some() => {
                 local.mount(input, item, service)?;
                 continue;
             }
-            Some(1) => bind(input, item, base)?,
-            Some(2) => Mount { kind: MountKind::Tmpfs, tmpfs: item.get("tmpfs").map(tmpfs), ..base },
-            Some(3) => image(item, base),
-            Some(_) | None => volume(input, item, &service.wish.spec.name, base)?,
+            MountKind::Bind => bind(input, item, base)?,
+            MountKind::Tmpfs => Mount { kind: MountKind::Tmpfs, tmpfs: item.get("tmpfs").map(tmpfs), ..base },
+            MountKind::Image => image(item, base),
+            MountKind::Volume => volume(input, item, &service.wish.spec.name, base)?,
         };
         service.wish.spec.task.container.mounts.push(mount);
     }
@@ -76,7 +82,7 @@ fn bind(input: &Input<'_>, item: &Node, base: Mount) -> Result<Mount> {
     let options = item.get("bind").unwrap_or(&absent);
     let recursion = options.text("recursive");
     let options = BindOptions {
-        propagation: PROPAGATIONS[input.word(options, "propagation", &PROPAGATIONS)?.unwrap_or(0)].to_owned(),
+        propagation: input.word(options, "propagation", &PROPAGATIONS)?.unwrap_or("rprivate").to_owned(),
         non_recursive: recursion == Some("disabled"),
         // A folder in the place of a socket would keep its server from starting.
         create_mountpoint: creates_source(item) && !is_socket,

@@ -196,7 +196,7 @@ pub(crate) fn of_stack(input: &Input<'_>, services: &[Service<'_>]) -> Result<Ve
 
 fn network(input: &Input<'_>, node: &Node, name: String) -> Result<NetworkSpec> {
     const DRIVERS: [&str; 4] = ["bridge", "default", "overlay", "macvlan"];
-    let driver = input.word(node, "driver", &DRIVERS)?.map_or("bridge", |index| DRIVERS[index]);
+    let driver = input.word(node, "driver", &DRIVERS)?.unwrap_or("bridge");
     let was_bridge = matches!(driver, "bridge" | "default");
     if let Some(flag) = node.get("enable_ipv4").filter(|flag| flag.as_bool() == Some(false)) {
         return Err(input.refuse_key(flag, "every network of a swarm has IPv4: remove enable_ipv4"));

@@ -10,16 +10,18 @@ use skep_model::service::{EndpointSpec, PortConfig, Protocol, PublishMode, Resol
 use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string};
 
+const ENDPOINT_MODES: [(&str, ResolutionMode); 2] =
+    [("vip", ResolutionMode::Vip), ("dnsrr", ResolutionMode::DnsRoundRobin)];
+
 pub(crate) fn publish(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<()> {
     let all = services.iter().flat_map(|service| service.node.list("ports"));
     let mut taken: BTreeSet<u16> = all.filter_map(|port| string(port, "published").parse().ok()).collect();
     let mut on_mesh: BTreeMap<(u16, Protocol), &str> = BTreeMap::new();
     for service in services {
         let (node, spec) = (service.node, &mut service.wish.spec);
-        let mode = match input.word(node.get("deploy").unwrap_or(node), "endpoint_mode", &["vip", "dnsrr"])? {
-            Some(1) => ResolutionMode::DnsRoundRobin,
-            Some(_) | None => ResolutionMode::Vip,
-        };
+        let mode = input
+            .choice(node.get("deploy").unwrap_or(node), "endpoint_mode", &ENDPOINT_MODES)?
+            .unwrap_or(ResolutionMode::Vip);
         let has_no_network = spec.task.container.extras.as_ref().is_some_and(|extras| extras.no_network);
         let has_own_network = !has_no_network && spec.networks().iter().all(|network| network.target != HOST);
         let mut ports = Vec::new();
@@ -48,7 +50,8 @@ pub(crate) fn publish(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
 }
 
 fn port(input: &Input<'_>, item: &Node, taken: &mut BTreeSet<u16>) -> Result<PortConfig> {
-    const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+    const MODES: [(&str, PublishMode); 2] = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
+    const PROTOCOLS: [(&str, Protocol); 3] = [("tcp", Protocol::Tcp), ("udp", Protocol::Udp), ("sctp", Protocol::Sctp)];
     let host_ip = given(item, "host_ip").map(|value| {
         let address = scalar(value).trim_matches(['[', ']']).parse::<IpAddr>();
         address.map_err(|_| input.refuse(value, format!("{} is not an IP address", value.shown())))
@@ -56,11 +59,11 @@ fn port(input: &Input<'_>, item: &Node, taken: &mut BTreeSet<u16>) -> Result<Por
     let host_ip =
         host_ip.transpose()?.map(|address| address.to_canonical()).filter(|address| !address.is_unspecified());
     let is_on_one_node = host_ip.is_some_and(|address| !address.is_loopback());
-    let is_host_mode = input.word(item, "mode", &["ingress", "host"])? == Some(1) || is_on_one_node;
+    let is_host_mode = input.choice(item, "mode", &MODES)? == Some(PublishMode::Host) || is_on_one_node;
     let target = u16::try_from(int(item, "target")).ok().filter(|target| *target != 0);
     Ok(PortConfig {
         name: string(item, "name"),
-        protocol: PROTOCOLS[input.word(item, "protocol", &["tcp", "udp", "sctp"])?.unwrap_or(0)],
+        protocol: input.choice(item, "protocol", &PROTOCOLS)?.unwrap_or(Protocol::Tcp),
         target_port: target.ok_or_else(|| input.refuse(item, "the container's port must be from 1 to 65535"))?,
         published_port: given(item, "published").map_or(Ok(0), |value| published(input, value, taken))?,
         mode: if is_host_mode { PublishMode::Host } else { PublishMode::Ingress },
