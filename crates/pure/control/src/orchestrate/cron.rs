@@ -181,8 +181,7 @@ impl ServiceReconciler<'_> {
             run.reason = format!("it was stopped after its timeout of {}", in_words(timeout));
             self.store_run(service, &run);
         }
-        let is_timed_out = !run.reason.is_empty();
-        if is_timed_out {
+        if run.is_timed_out() {
             tasks_of(self.plan.view(), service, &run)
                 .iter()
                 .for_each(|task| self.desire(&task.id, TaskState::Shutdown));
@@ -211,7 +210,7 @@ impl ServiceReconciler<'_> {
             BTreeSet::from_iter(tasks.iter().filter(|task| is_complete(task)).map(|task| SlotKey::of(task)));
         let failed = tasks.iter().rfind(|task| !completed.contains(&SlotKey::of(task)));
         let reason = match failed {
-            _ if is_timed_out => &run.reason,
+            _ if run.is_timed_out() => &run.reason,
             None if tasks.is_empty() => "no node could run it",
             None => "",
             Some(task) if task.status.error.is_empty() => "a task was stopped or lost its node",

@@ -73,7 +73,10 @@ fn awaiting_others(view: &View) -> impl Iterator<Item = ServiceId> {
 
 /// The service that has the name of a removed one. Its tasks may wait for those of the removed service.
 fn successor(view: &View, removed: &ServiceId) -> Option<ServiceId> {
-    let task = view.tasks_of_service(removed).next().filter(|_| view.service(removed).is_none())?;
+    if view.service(removed).is_some() {
+        return None;
+    }
+    let task = view.tasks_of_service(removed).next()?;
     view.find_service(&task.service_name).ok().map(|service| service.id.clone())
 }
 

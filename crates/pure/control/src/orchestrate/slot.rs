@@ -30,7 +30,10 @@ impl Slot {
 
     /// The last task, if it has this template and ended by itself, and no task of the slot is live.
     pub(super) fn ended(&self, spec_version: u64) -> Option<&Arc<Task>> {
-        let last = self.newest().filter(|_| self.live().next().is_none())?;
+        if self.live().next().is_some() {
+            return None;
+        }
+        let last = self.newest()?;
         let ended = last.spec_version == spec_version
             && last.desired_state == TaskState::Shutdown
             && last.status.state.ended_by_itself();

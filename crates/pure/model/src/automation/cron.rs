@@ -137,6 +137,11 @@ pub enum RunState {
 }
 
 impl Run {
+    /// Whether the run has passed its timeout, and its tasks are being stopped. Only that gives a running run a reason.
+    pub fn is_timed_out(&self) -> bool {
+        self.state == RunState::Running && !self.reason.is_empty()
+    }
+
     /// Such as `0.3 seconds` or `5 minutes`.
     pub fn duration_until(&self, end: Timestamp) -> String {
         let time = end.since(self.started_at);

@@ -55,8 +55,10 @@ impl ServiceReconciler<'_> {
     /// Replaces lost pods of the settled template by their like, so that a stalled rollout does not eat them up. If
     /// the workload has grown, they keep their share of it.
     fn replace_settled(&mut self, service: &Service, rules: &RolloutRules, replicas: usize, most: usize) {
-        let is_rolling = matches!(rules.strategy, RolloutStrategy::Rolling { .. });
-        let Some(settled) = self.plan.view().before_rollout(service).filter(|_| is_rolling) else { return };
+        if !matches!(rules.strategy, RolloutStrategy::Rolling { .. }) {
+            return;
+        }
+        let Some(settled) = self.plan.view().before_rollout(service) else { return };
         let pods = self.pods(service, rules);
         let left = pods.iter().filter(|pod| settled.is_current(&pod.task)).count();
         let lost = settled_share(&self.progress(service), rules, replicas).saturating_sub(left);

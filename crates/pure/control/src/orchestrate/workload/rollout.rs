@@ -1,5 +1,6 @@
 //! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker.
 
+use skep_model::Timestamp;
 use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
 use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
 use skep_store::Format;
@@ -46,18 +47,20 @@ impl ServiceReconciler<'_> {
         if is_new || phase != progress.phase {
             progress.phase = phase;
             progress.phase_since = self.plan.now();
-            // This sets the timer of the deadline.
-            self.is_stalled(rules, &progress, &pods);
+            if phase == RolloutPhase::Progressing
+                && let Some(deadline) = rules.progress_deadline
+            {
+                self.plan.wake(last_progress(&progress, &pods).plus(deadline));
+            }
         }
         self.report_update(service, &progress);
         self.edit_progress(service, |stored| *stored = progress);
     }
 
-    /// A new pod that becomes ready is progress.
+    /// Whether the rollout has made no progress within its deadline.
     fn is_stalled(&mut self, rules: &RolloutRules, progress: &WorkloadProgress, pods: &[Pod]) -> bool {
         let Some(deadline) = rules.progress_deadline else { return false };
-        let successes = pods.iter().filter(|pod| !pod.is_outdated).filter_map(|pod| pod.task.ran_since);
-        let last_progress = successes.fold(progress.phase_since, Ord::max);
+        let last_progress = last_progress(progress, pods);
         match progress.phase {
             RolloutPhase::Progressing => self.plan.has_come(last_progress.plus(deadline)),
             RolloutPhase::Stalled => last_progress == progress.phase_since,
@@ -85,4 +88,10 @@ impl ServiceReconciler<'_> {
             self.set_status(service, status);
         }
     }
+}
+
+/// The time at which a new pod last became ready, or the start of the phase if that is later.
+fn last_progress(progress: &WorkloadProgress, pods: &[Pod]) -> Timestamp {
+    let successes = pods.iter().filter(|pod| !pod.is_outdated).filter_map(|pod| pod.task.ran_since);
+    successes.fold(progress.phase_since, Ord::max)
 }
