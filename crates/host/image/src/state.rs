@@ -299,7 +299,7 @@ impl State {
         {
             return self.images.get(image).ok_or_else(|| Lookup::Missing(reference.familiar()));
         }
-        // A service pins an image that no registry has by its id.
+        // For a local image, the digest in a service's reference is the image's id.
         if let Some(image) = parsed.as_ref().ok().and_then(|name| self.images.get(&name.digest.as_ref()?.parse().ok()?))
         {
             return Ok(image);

@@ -76,7 +76,7 @@ impl Space {
         if self.falls_below(Mark::Pressure, incoming) { self.shortfall(Mark::Relief, incoming) } else { 0 }
     }
 
-    /// The state ends at a higher mark than it begins at, so that a node does not open and close with every file.
+    /// Whether the disk is nearly full, with hysteresis, so that the node does not flap.
     pub fn is_nearly_full(self, was_nearly_full: bool) -> bool {
         self.falls_below(if was_nearly_full { Mark::Recovered } else { Mark::NearlyFull }, 0)
     }

@@ -97,7 +97,7 @@ impl ParsedQuery {
         message.to_vec().ok()
     }
 
-    /// Makes our reply of the one to [`Self::redirected`].
+    /// Builds the reply: a CNAME to `target`, then the records found for it. `found` answers [`Self::redirected`].
     pub(super) fn reply_with_alias(&self, target: &str, found: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
         let found = Message::from_vec(found).ok()?;
         let mut reply = reply_to(&self.message, found.metadata.response_code);

@@ -180,7 +180,8 @@ fn canaries(view: &View, service: &Service) -> Vec<Arc<Task>> {
     view.tasks_of_service(&service.id).filter(|task| task.spec_version == service.spec_version).cloned().collect()
 }
 
-/// A user's write can reach the log just before the trial does. Then the previous spec has the new template, too.
+/// Whether this trial is for the present template, and an older template exists to compare with. There is none if a
+/// user's write reached the log just before the trial did: then the previous spec has the new template, too.
 fn is_about(trial: &Trial, service: &Service) -> bool {
     trial.spec_version == service.spec_version
         && service.previous_spec_version.is_some_and(|previous| previous != service.spec_version)
