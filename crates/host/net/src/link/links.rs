@@ -211,11 +211,6 @@ impl Links {
         self.change(LinkUnspec::new_with_index(index).up().build())
     }
 
-    /// The link must be down.
-    pub fn rename(&self, index: u32, name: &str) -> io::Result<()> {
-        self.change(LinkUnspec::new_with_index(index).name(name).build())
-    }
-
     pub fn set_mtu(&self, index: u32, mtu: u32) -> io::Result<()> {
         self.change(LinkUnspec::new_with_index(index).mtu(mtu).build())
     }
