@@ -55,7 +55,7 @@ impl Work {
         let scratch = self.scratch_folder().await?;
         let failed = |error: io::Error| format!("cannot take the files of the loaded database: {error}");
         fs::rename(&volume, scratch.data()).and_then(|()| fs::create_dir(&volume)).map_err(failed)?;
-        let is_server = listens(loader.state.pid);
+        let is_server = has_open_port(loader.state.pid);
         let options = StopOptions { timeout_secs: is_server.then_some(STOP_SECONDS), ..StopOptions::default() };
         self.engine.stop(loader.id.as_str(), options).await.map_err(|error| sentence(&error))?;
         let place = PathBuf::from_iter(data.join(&load.subpath).components());
