@@ -1,6 +1,8 @@
-//! The project's own tools: `cargo xtask tidy` (rules that no compiler checks), `bench` (skep compared with dockerd),
-//! `conformance` (the table of what works, from the end-to-end tests), `sim` (the control plane under simulated
-//! faults), `dist` (the files of a release), `vm` (tests on hosts with kernels of their own).
+//! The project's development tools, which run as `cargo xtask COMMAND`.
+//!
+//! `tidy` checks rules that no compiler checks, and `bench` compares skep with dockerd. `conformance` writes the table
+//! of what works, from the end-to-end tests. `sim` runs the control plane under simulated faults. `dist` makes the
+//! files of a release, and `book` the manual's site. `vm` tests skep on virtual machines.
 
 mod bench;
 mod book;

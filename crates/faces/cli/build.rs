@@ -1,4 +1,4 @@
-//! Has the linker put the functions of `src/sys.rs` in place of the C library's.
+//! Build script: has the linker replace two functions of the C library with those in `src/sys.rs`.
 
 use std::env;
 

@@ -1,5 +1,5 @@
-//! Throughput of one TCP stream between two hosts behind home routers, once their path is direct. It takes turns with
-//! an encrypted overlay in a lab without NAT.
+//! Measures the throughput of one TCP stream between two hosts behind home routers, once they have a direct path. For
+//! comparison, it alternates with an encrypted overlay in a lab without NAT.
 
 use std::path::Path;
 

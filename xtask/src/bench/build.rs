@@ -1,4 +1,4 @@
-//! `docker build` with buildx, timed from start to end, and the way of a built image to other nodes.
+//! Times `docker build` with buildx from start to end, and the distribution of a built image to other nodes.
 
 use std::path::Path;
 use std::time::Instant;

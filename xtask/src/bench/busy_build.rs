@@ -1,4 +1,4 @@
-//! What a shop keeps of its requests a second while a build wants all processors.
+//! Measures how many requests per second a web shop still serves while a build competes for all processors.
 
 use std::net::SocketAddr;
 use std::path::Path;

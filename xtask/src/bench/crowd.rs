@@ -1,4 +1,5 @@
-//! Workers that run no containers (`skep bench-workers`), many to a lab host.
+//! Starts many simulated workers on one lab host, for benchmarks of large swarms. These workers (`skep bench-workers`)
+//! run no containers.
 
 use std::net::Ipv4Addr;
 

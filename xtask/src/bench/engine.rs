@@ -1,4 +1,4 @@
-//! One host's engine: the stock docker CLI's commands, timed from start to end.
+//! Benchmarks the container engine of one host: times commands of the stock docker CLI from start to end.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! SeaweedFS and OpenSSH behind a distant link, with a log of their requests.
+//! Backup targets for benchmarks: SeaweedFS (S3) and OpenSSH behind a simulated distant link, with a log of their
+//! requests.
 
 use std::fs::{self, File};
 use std::io::Write;

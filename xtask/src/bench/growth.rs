@@ -1,4 +1,5 @@
-//! Whether anything grows: an application under load, with a build, a deploy, a backup and a fault every minute.
+//! Soak test that looks for resource leaks: an application runs under load, with a build, a deploy, a backup and a
+//! fault every minute.
 //!
 //! No fault restarts a daemon, since that would hide its leaks.
 

@@ -1,4 +1,5 @@
-//! Real lab hosts: the time until all have joined, and what a published task costs all of them together.
+//! Benchmark with many real lab hosts: the time until all have joined, and the CPU time that a task with a published
+//! port costs all of them together.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

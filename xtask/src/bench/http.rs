@@ -1,5 +1,6 @@
-//! The proxy beside Traefik, Caddy, nginx and haproxy. All run on one host and reach the same nginx task by the same
-//! interface. Requests per CPU-second count the proxy's processes only, with their time in the kernel.
+//! Benchmarks the built-in proxy against Traefik, Caddy, nginx and haproxy. All run on one host and reach the same
+//! nginx task by the same interface. Requests per CPU-second count only the proxy's processes, including their time in
+//! the kernel.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

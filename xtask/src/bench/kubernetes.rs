@@ -1,4 +1,5 @@
-//! The Kubernetes API beside a real Kubernetes, each with one node. All times include the runs of `kubectl`.
+//! Benchmarks skep's Kubernetes API against a real Kubernetes, each with one node. All times include the runs of
+//! `kubectl`.
 
 mod cluster;
 mod watches;

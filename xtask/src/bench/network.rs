@@ -1,6 +1,7 @@
-//! Benchmark of the network against alternatives. A path of a request is measured by the number of requests per second
-//! of processor time. That is the time of client, server and proxy together, which other load on the machine changes
-//! little. Each round takes every path in turn.
+//! Benchmarks skep's network against alternatives.
+//!
+//! Each network path is measured in requests per CPU-second. The CPU time is that of client, server and proxy together,
+//! which other load on the machine changes little. Each round takes every path in turn.
 //!
 //! Docker's own mesh needs IPVS, which this kernel lacks. So nft rules lead a packet as Docker's rules do: host,
 //! ingress namespace with both translations, a VXLAN made by hand, task. haproxy, nginx, wrk and iperf3 are Debian's.

@@ -1,5 +1,5 @@
-//! Requests lost while a plain Node server is deployed again. It exits at once on SIGTERM, has requests of 20 s, and
-//! has a script whose name changes with each release.
+//! Counts the requests that are lost while a plain Node.js server is deployed again. The server is a hard case: it
+//! exits at once on SIGTERM, has requests that take 20 s, and serves a script whose name changes with each release.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

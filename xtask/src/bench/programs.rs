@@ -1,4 +1,5 @@
-//! The programs that the parts of the benchmark run, so that a missing one is named before anything is built.
+//! Checks that the external programs which the benchmarks need are installed, so that a missing program is reported
+//! before anything is built.
 
 use anyhow::ensure;
 

@@ -1,6 +1,6 @@
-//! Three real managers with thousands of workers that run no containers (`skep bench-workers`).
+//! Scale benchmark: three real managers with thousands of workers that run no containers (`skep bench-workers`).
 //!
-//! The workers run on two lab hosts. A tenth of them is on the second, which is killed.
+//! The workers run on two lab hosts. A tenth of them is on the second host, which is killed during the run.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

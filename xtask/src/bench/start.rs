@@ -1,4 +1,4 @@
-//! The start of a container on a network with more and more services.
+//! Measures how a container's start time grows with the number of services on its network.
 //!
 //! The services have two tasks each, on a worker without containers. The timed containers run on a real worker.
 

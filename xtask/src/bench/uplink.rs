@@ -1,5 +1,5 @@
-//! A deploy from a laptop: one changed line in a large context, through 20 Mbit/s and 30 ms, until the new version
-//! answers.
+//! Times a deploy from a laptop over a link with 20 Mbit/s and 30 ms, until the new version answers. One line has
+//! changed in a large build context.
 
 use std::io::Read;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Time of a volume's move under a writer, and of an import, beside rsync and a sync of the same files between the same
-//! two hosts.
+//! Times the move of a volume that is being written to, and an import. For comparison, it times rsync and a sync of the
+//! same files between the same two hosts.
 //!
 //! rsync talks to its own daemon without encryption, and neither stops nor starts a task. Both favour rsync.
 

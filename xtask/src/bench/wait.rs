@@ -1,4 +1,4 @@
-//! Waiting for conditions whose check is itself a load.
+//! Polls for a condition without disturbing the benchmark: at most a fifth of the time is spent on checking.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Name and date of a release.
+//! Determines the name, version and date of a release from the git commit.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Fields of requests that no code reads. The compiler does not report them, because they are public and serialized.
+//! Finds fields of API requests that no code reads. The compiler does not report them, because they are public and
+//! serialized.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Width of comments and pages, which rustfmt does not wrap.
+//! Checks the line width of comments and Markdown pages, which rustfmt does not wrap.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! One request of the Engine API per connection, for tests that ask more often than a CLI can be started.
+//! A minimal client of the Engine API, with one request per connection. It is for tests that poll faster than the
+//! docker CLI can be started.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A build context on disk, and `docker build` of it by either of the two protocols.
+//! A test helper that writes a build context to disk, and runs `docker build` on it with BuildKit or with the classic
+//! protocol.
 
 use std::fs;
 use std::path::{Path, PathBuf};

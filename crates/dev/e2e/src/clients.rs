@@ -1,4 +1,5 @@
-//! The docker CLI and Compose that drive a lab. `./test` installs them, and sets the variables.
+//! Finds the docker CLI and Compose that the tests use. `./test` installs them, and sets the environment variables that
+//! lead to them.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

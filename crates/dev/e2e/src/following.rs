@@ -1,4 +1,4 @@
-//! Commands that run beside a test.
+//! Runs a command in the background while a test reads its output, as for `docker logs --follow`.
 
 use std::process::{Command, Stdio};
 

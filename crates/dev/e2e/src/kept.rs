@@ -1,5 +1,5 @@
-//! Requests for [`crate::load::Load`] to the host name `web`, on connections that each client keeps. A connection that
-//! the server closes without saying `Connection: close` loses a request.
+//! Keep-alive HTTP clients for [`crate::load::Load`], which send requests to the host name `web`. If the server closes
+//! a connection without `Connection: close`, a request is lost.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

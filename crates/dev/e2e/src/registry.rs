@@ -1,4 +1,4 @@
-//! A real registry for a lab.
+//! Starts a real image registry, Debian's docker-registry, for a test's hosts.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! A service with one task in a lab with one host, examined through its spec, its container, and a shell inside.
+//! A test fixture: a service with one task on a single host. Tests examine it through its spec, its container, and a
+//! shell inside the container.
 
 use serde_json::Value;
 

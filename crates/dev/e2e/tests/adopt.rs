@@ -1,4 +1,4 @@
-//! `skep adopt`, with a data root that dockerd wrote (`data/make-dockerd-root`).
+//! Tests of `skep adopt`, with a data root that dockerd wrote (`data/make-dockerd-root`).
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, skep_binary};

@@ -1,4 +1,4 @@
-//! Workers behind home routers, with the setting `network.anywhere`.
+//! Tests of workers behind home routers, with the setting `network.anywhere`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Each API version has its own shapes.
+//! Tests that responses differ by API version: newer versions drop fields that older versions keep.
 
 use serde_json::{Value, json};
 use skep_e2e::Lab;

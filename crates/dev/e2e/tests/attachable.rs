@@ -1,4 +1,4 @@
-//! Containers that are no tasks, on the swarm's overlays, from any host.
+//! Tests of attachable overlay networks: plain containers on any host can join them.
 
 use std::collections::BTreeSet;
 

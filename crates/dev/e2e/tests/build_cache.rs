@@ -1,4 +1,4 @@
-//! The build cache: when it hits, how it travels, and how it is limited.
+//! Tests of the build cache: when it hits, how it travels, and how it is limited.
 
 use serde_json::Value;
 use skep_e2e::build::{Context, Protocol, STAMP, by_both_protocols};

@@ -1,4 +1,4 @@
-//! Files in builds: which ones get into the image, and with which modes and capabilities.
+//! Tests of files in builds: which ones get into the image, and with which modes and capabilities.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -1,4 +1,4 @@
-//! The Dockerfile language, by both protocols.
+//! Tests of the Dockerfile language, with both BuildKit's protocol and the classic `POST /build`.
 
 use skep_e2e::Lab;
 use skep_e2e::build::{Context, Protocol, by_both_protocols};

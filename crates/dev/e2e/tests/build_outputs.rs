@@ -1,4 +1,4 @@
-//! Where builds read from and write to, other than a directory and the image store.
+//! Tests of build inputs other than a local directory, and of build outputs other than the image store.
 
 use std::fs::File;
 use std::process::Command;

@@ -1,6 +1,6 @@
-//! Several managers. The swarm survives the loss of any minority of them during a deploy. In the end exactly the
-//! requested services run on every host, down to the last link. Not run against dockerd, which needs minutes to notice
-//! a dead host after it lost its leader.
+//! Tests that a swarm survives the loss of any minority of its managers during a deploy. In the end exactly the
+//! requested services run on every host, and no network link is left over. Not run against dockerd, which needs minutes
+//! to notice a dead host after it lost its leader.
 
 use skep_e2e::{LATER, Lab, eventually};
 

@@ -1,4 +1,4 @@
-//! `docker run`, and daily work with containers on one host.
+//! Tests of `docker run`, and of daily work with containers on one host.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

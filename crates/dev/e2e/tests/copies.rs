@@ -1,4 +1,5 @@
-//! `docker cp`, `import` and `load`: names in archives, containers that have not run yet, and tars without an end.
+//! Tests of edge cases in `docker cp`, `import` and `load`: names in archives, containers that have not run yet, and
+//! tars without an end marker.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! A process of skep that dies of a signal is reported by the client that lost it, the doctor and the timeline.
+//! Tests that the crash of a skep process is reported: by the client that lost its connection, by `skep doctor` and in
+//! the timeline.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! Registries that require a login.
+//! Tests of registries that require a login.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `daemon.json` of tuned servers: containers get its settings.
+//! Tests that the settings in a tuned server's `daemon.json` take effect, for example in its containers.
 
 use skep_e2e::Lab;
 

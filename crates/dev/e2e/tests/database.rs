@@ -1,4 +1,4 @@
-//! A real PostgreSQL through the faults of an ordinary year.
+//! Tests that a real PostgreSQL loses no row through the faults that a server meets in an ordinary year.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

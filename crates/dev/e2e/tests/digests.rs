@@ -1,4 +1,4 @@
-//! A service keeps the image whose digest the registry named when the service was created.
+//! Tests that a service keeps the image whose digest the registry named when the service was created.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Disks do not fill by themselves, and a full one is reported as such. Docker has none of this.
+//! Tests that disks do not fill up by themselves, and that a full disk is reported as such. Docker has no such
+//! protection.
 
 use std::io::Read;
 use std::process::Command;

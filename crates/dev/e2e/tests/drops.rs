@@ -1,6 +1,6 @@
-//! No request is lost while a service is updated, scaled down or moved off a node: a task gets its stop signal only
-//! when no host sends it new connections any more. Not run against dockerd if the kernel lacks IPVS, because its mesh
-//! then passes no traffic.
+//! Tests that no request is lost while a service is updated, scaled down or moved off a node: a task gets its stop
+//! signal only when no host sends it new connections any more. Not run against dockerd if the kernel lacks IPVS,
+//! because its mesh then passes no traffic.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Encrypted overlays, checked by capturing packets between hosts. Not run against dockerd: it accepts such a network,
-//! but without ESP in the kernel, as here, it runs no task on it.
+//! Tests of encrypted overlays, checked by capturing packets between hosts. Not run against dockerd: it accepts such a
+//! network, but without ESP in the kernel, as here, it runs no task on it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

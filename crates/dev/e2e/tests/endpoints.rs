@@ -1,4 +1,4 @@
-//! Options of local networks, and of a container's connection to one.
+//! Tests of the options of local networks, and of the options with which a container connects to such a network.
 
 use std::net::TcpListener;
 

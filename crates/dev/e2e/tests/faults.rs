@@ -1,4 +1,4 @@
-//! Failures of a host, a daemon and a link. Every test ends with the requested number of replicas.
+//! Tests of failures of a host, a daemon and a network link. Every test must end with the requested number of replicas.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

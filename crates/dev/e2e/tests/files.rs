@@ -1,4 +1,4 @@
-//! `docker cp`, `diff` and `export`.
+//! Tests of `docker cp`, `diff` and `export`.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Flags of `docker service create` and `update`: each is checked inside the task's container, and in the spec that
-//! Docker returns.
+//! Tests of flags of `docker service create` and `update`: each is checked inside the task's container, and in the spec
+//! that Docker returns.
 
 use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};

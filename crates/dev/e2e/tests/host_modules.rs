@@ -1,6 +1,7 @@
-//! No process of skep loads a module of the host's C library, and yet the names that only a module knows resolve.
+//! Tests that no skep process loads the host's NSS modules, and that host names which only such a module knows still
+//! resolve.
 //!
-//! `scripts/check-names` asks the same with the real modules of several Debian releases.
+//! `scripts/check-names` checks the same with the real modules of several Debian releases.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A service's `hostname:` as a DNS name.
+//! Tests of a service's `hostname:` as a DNS name.
 
 use skep_e2e::{LATER, Lab, eventually};
 

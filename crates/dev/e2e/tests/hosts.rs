@@ -1,4 +1,4 @@
-//! A host that gets its name after the daemon has started, and whose disk fills up.
+//! Tests of a host that gets its name after the daemon has started, and whose disk fills up.
 
 use skep_e2e::{LATER, Lab, SOON, busybox_tar, eventually};
 

@@ -1,5 +1,5 @@
-//! Membership of the swarm: the root is rotated, tokens expire, a removed node is locked out, and the audit log records
-//! it all.
+//! Tests of the swarm's membership: the root certificate is rotated, join tokens expire, a removed node is locked out,
+//! and the audit log records it all.
 
 use std::path::Path;
 use std::process::Command;

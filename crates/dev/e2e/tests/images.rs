@@ -1,4 +1,5 @@
-//! Images: import, load, save, tag, history and removal; push and pull with a real registry on one of the hosts.
+//! Tests of images: import, load, save, tag, history and removal; push and pull with a real registry on one of the
+//! hosts.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Networks with IPv6.
+//! Tests of networks with IPv6.
 
 use skep_e2e::{Lab, SOON, eventually};
 

@@ -1,4 +1,4 @@
-//! Jobs: they run to completion once, and again on request.
+//! Tests that job services run to completion once, and again on request.
 
 use std::time::Duration;
 

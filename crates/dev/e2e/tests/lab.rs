@@ -1,4 +1,4 @@
-//! `skep lab` itself: it starts quickly, lists its hosts, and leaves nothing behind.
+//! Tests of `skep lab` itself: it starts quickly, lists its hosts, and leaves nothing behind.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

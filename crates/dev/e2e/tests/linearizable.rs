@@ -1,5 +1,5 @@
-//! Clients write through all managers at once while the leader is killed, separated, paused, and lost with its host.
-//! The history of responses must be one that a single copy could have given.
+//! Linearizability test. Clients write through all managers at once while the leader is killed, separated, paused, and
+//! lost with its host. The history of responses must be a history that a single server could have given.
 //!
 //! Claims that are checked:
 //! - *Writes are linearizable.* An update names the version that it was made from (compare-and-set). The successes and

@@ -1,4 +1,5 @@
-//! Locked managers, a swarm that continues from one manager, and backups.
+//! Tests of unlocking a locked manager, of continuing a swarm from one surviving manager, and of restoring the swarm's
+//! state from a backup.
 
 use std::process::Command;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! The log drivers gelf and fluentd, and TLS, with the test as the server.
+//! Tests of the log drivers gelf and fluentd, and of sending logs over TLS. The test plays the log server.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, UdpSocket};

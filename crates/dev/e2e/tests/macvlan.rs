@@ -1,5 +1,5 @@
-//! macvlan networks, which connect containers to the network of a host's interface; and configuration networks, from
-//! which others are made.
+//! Tests of macvlan networks, which connect containers to the network of a host's interface, and of config-only
+//! networks, from which other networks take their settings.
 
 use skep_e2e::{Lab, SOON, eventually};
 

@@ -1,4 +1,5 @@
-//! Work with several managers, and refusals as in Docker.
+//! Tests of a swarm with several managers: the loss of the leader under load, and changes of membership that must be
+//! refused as in Docker.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

@@ -1,5 +1,5 @@
-//! Published ports on every host, balanced over the tasks of all hosts, and names in containers. Not run against
-//! dockerd if the kernel lacks IPVS, because its mesh then passes no traffic.
+//! Tests of published ports on every host, balanced over the tasks of all hosts, and of DNS names in containers. Not
+//! run against dockerd if the kernel lacks IPVS, because its mesh then passes no traffic.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;

@@ -1,4 +1,4 @@
-//! Hosts behind one-to-one NAT, as in most clouds: no interface has the address that other hosts know them by.
+//! Tests of hosts behind one-to-one NAT, as in most clouds: no interface has the address that other hosts know them by.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, busybox_tar};

@@ -1,5 +1,5 @@
-//! The network after failures: names, balancing and the mesh lead to exactly the present tasks, and no kernel keeps
-//! anything of earlier ones. Not run against dockerd if the kernel lacks IPVS.
+//! Tests of the network after failures: DNS, load balancing and the routing mesh must lead to exactly the present
+//! tasks, and no kernel may keep anything of earlier tasks. Not run against dockerd if the kernel lacks IPVS.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

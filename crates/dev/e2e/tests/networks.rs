@@ -1,4 +1,4 @@
-//! Bridge networks of one host: names, isolation, publishing.
+//! Tests of bridge networks of one host: names, isolation, publishing.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Node-local networks of the swarm: macvlan and bridge with `--scope swarm`.
+//! Tests of node-local networks of the swarm: macvlan and bridge with `--scope swarm`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Managers change by the docker CLI: they are promoted, demoted, removed and lost.
+//! Tests of promoting, demoting, removing and losing managers, with the docker CLI.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};

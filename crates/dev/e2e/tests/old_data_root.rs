@@ -1,4 +1,4 @@
-//! This build opens the data that a released one left on a host.
+//! Tests that this build opens the data root that a released build has left on a host.
 
 use std::path::Path;
 use std::process::Command;

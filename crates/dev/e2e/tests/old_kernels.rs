@@ -1,4 +1,4 @@
-//! Everything that happens to a container, on a host whose kernel has no optional feature.
+//! Tests a container's whole life cycle on a host whose kernel has none of the optional features.
 
 use skep_e2e::{Lab, SOON, eventually};
 

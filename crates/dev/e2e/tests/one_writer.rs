@@ -1,4 +1,5 @@
-//! Storage has one writer: on one host always, and across hosts by the failover delay.
+//! Tests that storage never has two writers. On one host a new task waits until the old container has stopped; across
+//! hosts it waits for the failover delay.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Volume and network plugins over their sockets.
+//! Tests of volume and network plugins over their sockets.
 
 use serde_json::json;
 use skep_e2e::plugin::Plugin;

@@ -1,4 +1,5 @@
-//! Power failures: the result of an answered request is on disk, and that of an unfinished one is absent.
+//! Tests of power failures: the result of an answered request must be on disk, and that of an unfinished request must
+//! be absent.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Removal of skep from a host with `skep teardown`, which the packages' scripts run.
+//! Tests of removing skep from a host with `skep teardown`, which the packages' scripts run.
 
 use skep_e2e::{Lab, SOON, eventually};
 

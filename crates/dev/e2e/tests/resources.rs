@@ -1,4 +1,4 @@
-//! Devices, cgroups and images that a container is given.
+//! Tests of the devices, cgroups and images that a container is given.
 
 use serde_json::json;
 use skep_e2e::Lab;

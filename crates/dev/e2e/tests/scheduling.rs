@@ -1,4 +1,5 @@
-//! Placement of tasks, and its refusals: constraints, preferences, reservations, generic resources.
+//! Tests of task placement by constraints, preferences, reservations and generic resources, including the cases in
+//! which placement is refused.
 
 use skep_e2e::{LATER, Lab, SOON, eventually};
 

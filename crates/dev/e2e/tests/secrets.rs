@@ -1,4 +1,4 @@
-//! Secrets and configs: their limits, how they reach a container, and who may not have them.
+//! Tests of secrets and configs: their limits, how they reach a container, and who may not have them.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Services: create, ls, ps, scale, update, logs and rm, and refusals.
+//! Tests of `docker service create`, `ls`, `ps`, `scale`, `update`, `logs` and `rm`, and of the requests that they
+//! refuse.
 
 use skep_e2e::{LATER, Lab, SOON, eventually};
 

@@ -1,4 +1,4 @@
-//! Settings of containers: wrong ones are refused, and none is dropped in silence.
+//! Tests of container settings: wrong settings are refused, and no setting is silently ignored.
 
 use serde_json::json;
 use skep_e2e::{Following, Lab};

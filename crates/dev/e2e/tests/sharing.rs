@@ -1,4 +1,4 @@
-//! Images and build caches travel between the nodes of a swarm. Docker has neither.
+//! Tests that images and build caches travel between the nodes of a swarm. Docker shares neither.
 
 use skep_e2e::build::{Context, Protocol, STAMP};
 use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};

@@ -1,4 +1,5 @@
-//! A host with little memory and a small disk: production comes first, and the commands that make room still work.
+//! Tests of a host with little memory and a small disk. Running services must have priority, and the commands that free
+//! space must still work.
 
 use std::path::Path;
 

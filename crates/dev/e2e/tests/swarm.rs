@@ -1,4 +1,4 @@
-//! Forming a swarm: init, join, tokens, node ls and leave, and refusals.
+//! Tests of forming a swarm: init, join, tokens, node ls and leave, and refusals.
 
 use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};

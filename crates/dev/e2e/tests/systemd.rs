@@ -1,5 +1,5 @@
-//! The daemon under systemd: passed sockets, notifications, signals and control groups are made as systemd makes them,
-//! without systemd.
+//! Tests the daemon as systemd runs it. The tests imitate systemd's socket activation, notifications, signals and
+//! cgroups, so they need no systemd.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixListener};

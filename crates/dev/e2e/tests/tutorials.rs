@@ -1,4 +1,5 @@
-//! Sessions of well-known Swarm tutorials, command for command. Local images replace those of a public registry.
+//! Replays the sessions of well-known Swarm tutorials, command for command. Local images replace those of a public
+//! registry.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Updates: failures, manual and automatic rollbacks, and their messages.
+//! Tests of service updates: failures, manual and automatic rollbacks, and their messages.
 
 use skep_e2e::{LATER, Lab, eventually};
 

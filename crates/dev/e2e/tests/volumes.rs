@@ -1,4 +1,4 @@
-//! Mounts of services: volumes with options, binds, tmpfs, and parts of volumes.
+//! Tests of mounts of services: volumes with options, binds, tmpfs, and parts of volumes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Labs: several hosts on one machine, made of namespaces, as kind and k3d do it for Kubernetes.
+//! Test clusters on one machine, called *labs*. Each host of a lab is made of Linux namespaces, much as kind and k3d
+//! make the nodes of a Kubernetes cluster.
 //!
 //! A host has a network, mount, UTS and PID namespace, and its own `/run`, hostname, state folder and cgroup parent.
 //! All hosts and this machine are connected to one switch. Killing a host kills its PID namespace: everything on it

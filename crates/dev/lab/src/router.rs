@@ -1,4 +1,4 @@
-//! Home routers: they give their hosts one address, and let in only answers.
+//! Simulated home routers with NAT: the hosts behind a router share one address, and only replies are let in.
 //!
 //! A router has a namespace of its own, and takes the place and the address of its first host on the switch. It stays
 //! when its hosts are killed.

@@ -1,5 +1,5 @@
-//! A run in which every kind of automation is on, while load, images and labels change and hosts fail. Afterwards the
-//! swarm must come to rest, with the counts that the load asks for.
+//! A simulation run with every kind of automation switched on, while load, images and labels change and hosts fail.
+//! Afterwards the swarm must come to rest, with the replica counts that the load asks for.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
-//! Simulator of a swarm's whole control plane, in one thread with a simulated clock, network and disks. Every change is
-//! tested with thousands of random failures, and each run can be repeated by its seed.
+//! Deterministic simulator of a swarm's whole control plane, in one thread with a simulated clock, network and disks.
+//! Every change is tested with thousands of random failures, and each run can be repeated by its seed.
 //!
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
 //! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`

@@ -1,4 +1,4 @@
-//! Wires between the hosts: which directions are cut, and how slow and lossy they are.
+//! The simulated network between the hosts: which directions of each link are cut, and how slow and lossy they are.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Ids of the hosts' nodes. They differ each time that a host joins, and tell which host it is.
+//! Node ids in the simulation. A host gets a new id each time it joins, and the id shows which host it belongs to.
 
 use skep_control::membership::admit;
 use skep_model::node::{Availability, Node, NodeState, NodeStatus, Role};

@@ -1,4 +1,5 @@
-//! One run: a world with load and faults for a while, then without; and whether all invariants held.
+//! Runs one simulation from a seed: first with load and faults, then without them until the swarm settles. The result
+//! says whether all invariants held.
 
 use std::time::Duration;
 

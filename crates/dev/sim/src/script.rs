@@ -1,4 +1,5 @@
-//! Scripted scenarios: a few commands, and the story that follows from them.
+//! A small language for scripted simulations. A script is a few commands, and its result is the *story*: a readable
+//! trace of what the swarm then did.
 //!
 //! ```text
 //! managers 3                     first, the number of managers and of other nodes

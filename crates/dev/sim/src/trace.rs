@@ -1,5 +1,5 @@
-//! Trace of a run in words: the story, which golden scripts show, and all other steps. Both are part of the hash that
-//! compares two runs of one seed.
+//! The readable trace of a simulation run. Its main events form the *story*, which the golden tests compare. All steps,
+//! also the minor ones, go into the hash that checks that two runs of one seed are the same.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Kills a home, a standby or the leader, or cuts it off, at every moment of a backup, a restore and a promotion. The
-//! invariants check the data; these tests check that the fault struck, and that the work succeeds afterwards.
+//! Tests backups, restores and standby promotions under faults. At every moment of each, the node with the data, the
+//! standby or the leader is killed or cut off.
+//!
+//! The invariants check the data; these tests check that the fault struck, and that the work succeeds afterwards.
 
 /// Only n4 and n5 take tasks. The services that follow this begin on n4.
 const SWARM: &str = "\

@@ -1,5 +1,5 @@
-//! Scenarios with their expected story, in `golden/`. `UPDATE_GOLDEN=1` writes the present story; read the difference
-//! before you commit it.
+//! Golden tests: each scripted scenario in `golden/` must produce its recorded trace. `UPDATE_GOLDEN=1` records the
+//! present trace; read the difference before you commit it.
 
 use std::path::Path;
 

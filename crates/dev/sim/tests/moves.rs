@@ -1,5 +1,8 @@
-//! Kills the source, the target or the leader, or cuts it off, at every moment of a move. The invariants check that no
-//! write is lost; these tests check that the fault struck, and that the move is completed afterwards.
+//! Tests the move of a volume under faults. At every moment of the move, the source, the target or the leader is killed
+//! or cut off.
+//!
+//! The invariants check that no write is lost; these tests check that the fault struck, and that the move is completed
+//! afterwards.
 
 /// The database runs on n4, and n5 is the only other node that takes tasks.
 const DATABASE: &str = "\

@@ -1,4 +1,5 @@
-//! Runs 125 seeds, and checks that a run can be repeated. Split into several tests, which run in parallel.
+//! Runs the simulator with 125 seeds, and checks that a run can be repeated. The work is split into several tests,
+//! which run in parallel.
 //!
 //! A seed that has found a fault does not belong here, because its history changes with the simulator. Write its case
 //! as a test of the crate that was wrong.

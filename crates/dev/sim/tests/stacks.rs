@@ -1,4 +1,5 @@
-//! Deploys under faults. The invariants check gates, migrations and plans; these tests check how each release ends.
+//! Tests deploys under faults. The invariants check migrations, plans, and start conditions such as `depends_on`; these
+//! tests check how each release ends.
 
 use std::ops::Range;
 

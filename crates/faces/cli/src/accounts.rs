@@ -1,4 +1,4 @@
-//! `skep account …` and `skep token …`.
+//! The commands `skep account …` and `skep token …`, which manage user accounts and API tokens.
 
 use std::io::IsTerminal;
 

@@ -1,4 +1,4 @@
-//! `skep alert …`.
+//! The commands `skep alert …`, which show the swarm's alerts, silence them, and test their channels.
 
 use anyhow::ensure;
 use clap::Subcommand;

@@ -1,4 +1,5 @@
-//! Requests to the daemon: with JSON, as a stream of lines, and as a connection of their own.
+//! The CLI's requests to the daemon's API: plain JSON calls, responses that are streamed as lines, and connections that
+//! switch to another protocol.
 
 use std::io;
 use std::process::ExitCode;

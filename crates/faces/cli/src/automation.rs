@@ -1,4 +1,5 @@
-//! `skep automation …`: the features that labels have switched on, and their decisions.
+//! `skep automation …`: shows the automatic features, such as autoscaling, that labels have switched on for services,
+//! and what those features have decided.
 
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;

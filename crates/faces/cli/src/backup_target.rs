@@ -1,4 +1,4 @@
-//! `skep backup target …`: the place of the swarm's backups.
+//! `skep backup target …`: sets and shows the backup target, which is the place where the swarm stores its backups.
 
 use std::io::{self, Write};
 use std::path::PathBuf;

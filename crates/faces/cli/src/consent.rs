@@ -1,4 +1,4 @@
-//! The question before a change that gives data up.
+//! Asks the user for confirmation before a change that would discard data.
 
 use std::io::{self, IsTerminal};
 

@@ -1,4 +1,4 @@
-//! `skep node df`: shows what fills a host's disk, and what can go.
+//! `skep node df`: shows what fills a host's disk, and what can be removed.
 
 use clap::Args;
 use serde_json::json;

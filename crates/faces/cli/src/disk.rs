@@ -1,4 +1,4 @@
-//! This machine's files and environment, as the loader of Compose files reads them.
+//! Gives the loader of Compose files access to this machine's files and environment variables.
 
 mod git;
 

@@ -1,4 +1,5 @@
-//! The start and the end of both programs: the whole `skep`, and the client alone.
+//! The code around `main` that the full `skep` binary and the client-only binary share: it parses the command line,
+//! runs the command, and prints its error.
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -1,6 +1,7 @@
-//! The swarms that `skep setup` and `skep login` have remembered.
+//! The swarms that `skep setup` and `skep login` have remembered on this machine.
 //!
-//! skep has a current one of its own. If it changed docker's, the next `docker compose up` would run in production.
+//! skep keeps its own record of which swarm is current, and leaves docker's context alone. Otherwise the next
+//! `docker compose up` would run in production.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

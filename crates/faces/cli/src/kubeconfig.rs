@@ -1,4 +1,4 @@
-//! `skep kubeconfig`.
+//! `skep kubeconfig`: makes the configuration with which `kubectl` reaches the swarm's Kubernetes API.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,5 +1,7 @@
-//! skep's own commands that talk to a daemon, one file for each group. They use only the public API, and read like
-//! docker's: the same way to choose the daemon, the same tables and `--format`.
+//! skep's command-line client: the commands that talk to a daemon, with one file for each group of commands.
+//!
+//! The commands use only the public API. They behave like docker's: the daemon is chosen in the same way, and the
+//! tables and `--format` are alike.
 //!
 //! Read first: [`Command`], then `api` and `format`.
 

@@ -1,4 +1,5 @@
-//! Prints a log in Docker's format, with or without frames.
+//! Prints a stream of container logs in Docker's format. The stream either has stdout and stderr in frames, or is the
+//! raw output of a terminal.
 
 use std::io::{self, IsTerminal, Write};
 

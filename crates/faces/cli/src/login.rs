@@ -1,4 +1,4 @@
-//! `skep login` and `skep context …`.
+//! `skep login` and `skep context …`: sign in to a swarm, and choose among the swarms that this machine knows.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdin};

@@ -1,4 +1,5 @@
-//! The logins of `docker login`: those in `config.json`, and those of its credential helpers.
+//! Reads the registry credentials that `docker login` has stored, from docker's `config.json` and from its credential
+//! helpers.
 
 use std::collections::BTreeMap;
 use std::io::Write;

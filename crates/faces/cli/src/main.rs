@@ -1,4 +1,4 @@
-//! `skep` without the daemon, for laptops and CI jobs.
+//! The client-only build of `skep`, without the daemon, for laptops and CI jobs.
 
 use std::process::ExitCode;
 

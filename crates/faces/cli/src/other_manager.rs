@@ -1,6 +1,8 @@
-//! Switches a known swarm to another manager after a command has found its own down.
+//! Fails over to another manager: when a command finds the remembered manager of a swarm down, later commands go to
+//! another manager of that swarm.
 //!
-//! The command is not repeated: the dead manager may have carried it out, and some commands mean one host.
+//! The failed command is not repeated. The dead manager may have carried it out, and some commands are meant for one
+//! particular host.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Lines for people, in colour on a terminal, and live regions that are drawn over. Every text is made plain here, so
-//! no name or log line reaches the terminal with escape codes.
+//! Terminal output of the CLI: coloured lines, and live regions that are redrawn in place. All text is sanitized here,
+//! so that no name or log line reaches the terminal with escape codes.
 
 use std::io::{self, IsTerminal, Write};
 

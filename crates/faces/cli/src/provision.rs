@@ -1,5 +1,5 @@
-//! `skep setup`, `skep takeover` and `skep node reboot`. The crate `provision` decides; these modules reach the hosts
-//! and the user.
+//! The commands that manage servers over SSH: `skep setup`, `skep takeover` and `skep node reboot`. The crate
+//! `provision` makes the decisions; these modules talk to the hosts and to the user.
 //!
 //! ```text
 //!   setup, takeover -> fleet (all hosts at once) -> host (`skep provision` on one) -> ssh

@@ -1,4 +1,5 @@
-//! The copy of the recovery key that `skep setup` keeps on this machine. No command replaces or outdates it in silence.
+//! Manages the copy of the backups' recovery key that `skep setup` keeps on this machine. An earlier key is kept when a
+//! new key is stored, and the user is warned when the copy is out of date.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Commands that ask a daemon reach it with `--host tcp://` as well as over its socket.
+//! Tests that commands reach a daemon with `--host tcp://` as well as over its unix socket.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! `skep settings …` and `skep dashboard`.
+//! `skep settings …` shows and changes the swarm's settings, and `skep dashboard` gives the dashboard's address.
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;

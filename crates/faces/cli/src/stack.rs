@@ -1,4 +1,5 @@
-//! `skep deploy`, `skep stack …`, and Compose's other [`verbs`].
+//! The commands for stacks, which are deployed Compose projects: `skep deploy`, `skep stack …`, and the counterparts of
+//! the other `docker compose` commands ([`verbs`]).
 //!
 //! ```text
 //!   deploy (read the project) -> build -> change (plan, request) -> watch (progress, end)

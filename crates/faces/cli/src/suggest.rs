@@ -1,4 +1,4 @@
-//! Offers the nearest names for one that was not found: it may be mistyped, or lack the stack's name.
+//! Suggests similar names when a name is not found. The name may be mistyped, or lack the stack's prefix.
 
 use hyper::StatusCode;
 use serde_json::Value;

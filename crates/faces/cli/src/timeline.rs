@@ -1,4 +1,4 @@
-//! `skep timeline`.
+//! `skep timeline`: prints the recent events of the swarm.
 
 use clap::Args;
 use skep_model::overview::Tone;

@@ -1,4 +1,5 @@
-//! `skep volume …`: the homes, copies, moves and backups of the volumes that services use.
+//! `skep volume …`: the commands for the volumes that services use. They show which node has the data, and copy, move
+//! and back up that data.
 
 pub(crate) mod backups;
 mod copy;

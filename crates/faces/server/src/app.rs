@@ -1,5 +1,5 @@
-//! The steps that all requests share: the version and node in the path, the caller's role and limits, common
-//! headers, and finishing a change whose client has disconnected.
+//! The middleware of every API request. It handles the API version and the node in the path, checks the caller's role
+//! and limits, adds common headers, and finishes a change whose client has disconnected.
 
 use std::convert::Infallible;
 use std::sync::Arc;

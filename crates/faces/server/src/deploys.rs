@@ -1,4 +1,5 @@
-//! Starts the following of branches, and gives the crate `deployer` this daemon's builder and options.
+//! Starts the crate `deployer`, which deploys stacks from the git branches that they follow, and gives it this daemon's
+//! builder and options.
 
 use std::sync::Arc;
 

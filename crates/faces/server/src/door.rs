@@ -1,4 +1,5 @@
-//! Passes a handler's intent to the node with the request's caller. The crate `access` has the rules.
+//! The *door*: the single path by which request handlers write to the swarm's state. It passes the wanted write to the
+//! node together with the request's caller, so that the rules in the crate `access` can allow or refuse it.
 
 use std::convert::Infallible;
 

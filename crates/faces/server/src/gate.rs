@@ -1,4 +1,4 @@
-//! Checks a request against the role that its route needs, and writes it to the audit log.
+//! Authorization: checks a request against the role that its route needs, and writes the request to the audit log.
 //!
 //! An operator's access to a container, an exec or a volume is checked here, because another node may serve the
 //! request. A write to the swarm's state is checked when its handler passes it to `door`.

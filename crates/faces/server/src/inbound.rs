@@ -1,8 +1,10 @@
-//! The bytes that a client sends, before hyper parses them.
+//! Filters the bytes that a client sends before hyper parses them, to drop oversized query parameters that the client
+//! library dockerode adds.
 //!
 //! dockerode repeats the members of a JSON body in the query, and hyper refuses a URI of more than 64 KiB. Members of
 //! Docker's bodies begin with a capital letter, and no parameter of a query does. So parameters with a capital letter
-//! are dropped here as they arrive. Finding the queries on a connection takes following the length of each body.
+//! are dropped here as they arrive. To find the next query on a connection, the filter keeps track of the length of
+//! each body.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The Docker Engine API over unix sockets and TCP.
+//! The daemon's HTTP server. It serves the Docker Engine API and skep's own routes over unix sockets and TCP.
 //!
 //! Decides how a request reaches the engine, the network or the swarm, and how the result looks on the wire: routes
 //! (one file per resource), streams, hijacked connections, and the HTTP status of every error. Must not decide anything

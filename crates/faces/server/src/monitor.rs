@@ -1,4 +1,4 @@
-//! Starts the loops of the crate `observer`, and lets them call the API of other nodes.
+//! Starts the monitoring loops of the crate `observer`, and lets them call the API of other nodes.
 
 use futures_util::FutureExt;
 

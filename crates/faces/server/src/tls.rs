@@ -1,4 +1,4 @@
-//! `--tls`, `--tlsverify` and their files.
+//! Loads the TLS configuration of the API from the files that `--tls`, `--tlsverify` and their related options name.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The dashboard's port. Without a credential it serves only the static files and the sign-in.
+//! Serves the requests to the dashboard's port. A client without a credential gets only the static files and the
+//! sign-in.
 
 use std::convert::Infallible;
 use std::net::IpAddr;

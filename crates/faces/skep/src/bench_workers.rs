@@ -1,5 +1,5 @@
-//! `skep bench-workers`: many workers in one process. Each has its own key, session and gossip port; only the engine
-//! and the kernel are replaced.
+//! `skep bench-workers`: runs many simulated workers in one process, for benchmarks of large swarms. Each worker has
+//! its own key, session and gossip port; only the container engine and the kernel are simulated.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
-//! `skep`: one binary that is the daemon, the supervisor of its containers, a lab of several hosts, and the server in
-//! the built-in image. This crate reads the command line and connects the other crates; it decides nothing else.
+//! The `skep` binary. Depending on its command, it is the client, the daemon, the supervisor of the containers, a test
+//! lab of several hosts, or the web server in the built-in image.
+//!
+//! This crate reads the command line and connects the other crates; it decides nothing else.
 
 mod adopt;
 mod args;

@@ -1,4 +1,5 @@
-//! Runs a pass of rustic_core's archiver, which stores files, trees and their index, but no snapshot.
+//! Stores files in a backup repository with `rustic_core`'s archiver. One pass writes the files' data, the folder trees
+//! and the index, but not the snapshot file.
 //!
 //! All kinds of backup go through the one type [`Feed`], since the archiver is generic and slow to compile.
 

@@ -1,4 +1,5 @@
-//! A backup: rustic_core stores the data, and the snapshot is written last, if nothing has failed.
+//! Runs one backup job. `rustic_core` stores the data first, and the snapshot file is written last, only if nothing has
+//! failed.
 
 use std::sync::Arc;
 

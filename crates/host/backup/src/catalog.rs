@@ -1,4 +1,5 @@
-//! Jobs about a whole target: preparing it for backups, and listing its snapshots.
+//! Backup jobs that concern a whole target instead of one volume: preparing the target for backups, and listing its
+//! snapshots.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! The surroundings of a running job: its watch, its way to the daemon, and the priority of its threads.
+//! The context that the code of a running backup job shares: its progress and first error, the channel for its reports
+//! to the daemon, and the priority of its threads.
 
 use std::sync::mpsc::Sender;
 

@@ -1,4 +1,4 @@
-//! An entry of a volume with all of its metadata, and its node in a snapshot.
+//! Reads all metadata of one file, folder or link in a volume, and converts it to a node of a restic snapshot.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,4 +1,5 @@
-//! A repository's config and index in memory. They never change, and rustic_core reads them again for each pass.
+//! In-memory cache of a repository's config and index files. These files never change, and `rustic_core` would
+//! otherwise fetch them again for each pass of a backup.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

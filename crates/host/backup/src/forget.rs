@@ -1,6 +1,7 @@
 //! Removes expired snapshots, and then the data that no snapshot uses.
 //!
-//! A prune deletes the data of every snapshot that it does not see. So it acts on one listing, which it has checked.
+//! A prune deletes the data of every snapshot that is missing from its listing. So the job lists the snapshots once,
+//! checks that listing, and then uses no other.
 
 use rustic_core::repofile::SnapshotId;
 use rustic_core::{FileType, Id, LimitOption, PruneOptions};

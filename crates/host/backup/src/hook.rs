@@ -1,4 +1,5 @@
-//! A hook's output on its way into a backup: any number of [`frames`], then [`end`].
+//! Backs up the output of a hook. A hook is a command, such as one that dumps a database. The daemon sends the output
+//! to the job as any number of [`frames`], followed by [`end`].
 //!
 //! The end carries the hook's exit code. A stream that stops before it fails the backup, so that neither a killed hook
 //! nor a killed daemon leaves half a dump as a snapshot.

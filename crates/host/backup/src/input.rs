@@ -1,6 +1,7 @@
-//! The input that follows a job: signals, or a hook's output.
+//! Reads the input that the daemon sends to a running job: the signals of a paused backup, or the output of a hook such
+//! as a database dump.
 //!
-//! A thread of its own reads it, so that a job that waits for it can still fail and remove its lock.
+//! A separate thread reads the input, so that a job that is waiting for it can still fail and remove its lock.
 
 use std::io::{self, Read};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};

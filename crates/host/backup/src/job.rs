@@ -1,4 +1,5 @@
-//! Jobs, their progress and their results, as they pass between the daemon and its child process.
+//! The messages between the daemon and the child process that runs a backup job: the job itself, its progress and its
+//! result.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
-//! Puts all repositories of a target under a new recovery key (ADR 0056).
+//! Changes the recovery key, which opens the backups, for all repositories of a backup target (ADR 0056).
 //!
-//! Each step can be repeated, and one of the two keys opens every repository at any moment.
+//! Each step can be repeated, and either the old or the new key opens every repository at any moment.
 
 use std::sync::Arc;
 

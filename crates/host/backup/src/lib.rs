@@ -1,8 +1,11 @@
-//! Backups of volumes in restic's format, to a folder, S3 or SFTP: backup, list, restore, test restore and retention.
+//! Backups of volumes in restic's format: backup, list, restore, test restore and retention. The backups are stored on
+//! a *target*, which is a folder, an S3 bucket or an SFTP server.
 //!
-//! Must not know containers, swarms or schedules. Read first: `job.rs`, which has the requests and their results. A job
-//! blocks, starts threads and can take long, so the daemon starts a [`Child`], whose main function is [`run`].
-//! docs/contributing/adr/0029 says which parts are rustic_core's.
+//! Each operation is a *job*. A job blocks, starts threads and can take long, so the daemon runs it in a child process:
+//! see [`Child`], and the child's main function [`run`]. This crate must not know containers, swarms or schedules.
+//!
+//! Read first: `job.rs`, which has the requests and their results. ADR 0029 says which parts are left to the
+//! library `rustic_core`.
 
 #![forbid(unsafe_code)]
 

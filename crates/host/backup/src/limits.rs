@@ -1,6 +1,7 @@
-//! The limits of a child process, which keep a job from harming its host or from running for ever.
+//! Resource limits of the child process that runs a backup job. They keep the job from harming its host or from running
+//! for ever.
 //!
-//! The job also runs where one of them cannot be set.
+//! If a limit cannot be set, the job runs without that limit.
 
 use std::io::Write;
 use std::time::{Duration, Instant};

@@ -1,7 +1,8 @@
-//! Finds the data that a target has lost, as by a bucket's rule for old objects.
+//! Detects pack files that a backup target has lost, for example to a bucket's lifecycle rule that deletes old objects.
 //!
-//! The index still names a lost pack, so a backup would not send its data again. A job therefore reads the index
-//! without such packs. The target's own index stays as it is until a prune finds that no snapshot needs them.
+//! The repository's index still lists a lost pack, so a backup would not upload its data again. A job therefore hides
+//! the lost packs when it reads the index. The index on the target stays as it is until a prune finds that no snapshot
+//! needs those packs.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! The two entries: a job in this process, and the main function of a child process.
+//! The two entry points for running a backup job: `execute` runs it in the calling process, and `run` is the main
+//! function of a child process.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::ops::ControlFlow;

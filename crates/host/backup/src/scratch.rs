@@ -1,4 +1,4 @@
-//! Private folders for a job's temporary files, and the room on their disks.
+//! Private folders for a backup job's temporary files, and checks of the free space on their disks.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

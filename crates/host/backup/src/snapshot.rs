@@ -1,4 +1,5 @@
-//! The places in restic's snapshot file that hold what skep records. Every later release must read them.
+//! Reads and writes the metadata that skep adds to restic's snapshot file, such as its tags and description. Every
+//! later release must be able to read this metadata.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Packs of trees in memory. Each folder is a tree, so without them a walk would cost a request for each folder.
+//! In-memory cache of the pack files that hold a snapshot's trees. restic stores each folder as a tree, so without the
+//! cache a walk would cost one request for each folder.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};

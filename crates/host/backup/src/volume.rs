@@ -1,4 +1,5 @@
-//! A volume as the source of a backup.
+//! Reads the files of a volume for a backup. It also tells whether a file is *settled*, which means that any later
+//! change will show in its metadata.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Take};

@@ -1,4 +1,5 @@
-//! The contents of a client's files, kept between deploys so that only new ones are sent (docs/contributing/adr/0048).
+//! A content-addressed store of the files that a client has uploaded. It is kept between deploys, so that the client
+//! sends only new or changed files (ADR 0048).
 //!
 //! A store is an entry of the build cache, with one file for each content, named by its SHA-256. This host computes the
 //! digests. The cache may drop a store at any time, so a client must be ready to send everything.

@@ -1,4 +1,5 @@
-//! `docker build`: carries out the plans of `skep-build` in the engine's containers, and keeps the build cache.
+//! The image builder behind `docker build`. The crate `skep-build` turns a Dockerfile into a plan; this crate runs the
+//! plan's steps in the engine's containers, and keeps the build cache.
 //!
 //! Must not decide what a Dockerfile means, and must not know about swarms: other hosts' caches come from
 //! [`CachePeers`].

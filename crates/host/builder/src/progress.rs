@@ -1,4 +1,5 @@
-//! Progress of a build as events, and their conversion for BuildKit's clients. `classic` converts them for the others.
+//! Progress events of a build, and their conversion to BuildKit's status messages. The module `classic` converts the
+//! same events for clients of `POST /build`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

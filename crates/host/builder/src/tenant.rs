@@ -1,5 +1,5 @@
-//! Builds of a caller who is not trusted with the host. Each such tenant has its own sessions and cache entries, and is
-//! refused everything that reaches the host or other people's images.
+//! Restrictions on builds by a *tenant*: a caller who may build, but is not trusted with the host. Each tenant has its
+//! own sessions and cache entries, and is refused every feature that reaches the host or other people's images.
 
 use skep_build::key;
 use skep_build::step::Run;

@@ -1,4 +1,4 @@
-//! Client for programs without a runtime.
+//! Blocking client of the Docker Engine API, for programs without an async runtime.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! HTTP client of a Docker Engine API, skep's or dockerd's. It connects over a unix socket, TCP, TLS or SSH, with the
 //! settings of `docker`.
 //!
-//! [`Client`] is asynchronous, and its bodies are streams. [`BlockingClient`] is for programs without a runtime.
+//! [`Client`] is asynchronous, and its bodies are streams. [`BlockingClient`] is for programs without an async runtime.
 
 mod blocking;
 pub mod plugin;

@@ -1,4 +1,5 @@
-//! Idle connections. On a distant link a new one costs several round trips, and on Windows a sign-in by SSH.
+//! Pool of idle connections to a daemon. Reuse matters because a new connection costs several round trips on a distant
+//! link, and on Windows also an SSH sign-in.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -1,3 +1,5 @@
+//! Tests of the client against a mock daemon: reuse of connections, error messages and timeouts.
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 

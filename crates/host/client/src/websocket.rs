@@ -1,4 +1,5 @@
-//! A connection inside a WebSocket. CDNs and their tunnels pass no other upgrade, such as that of an exec.
+//! Tunnels a connection to the daemon through a WebSocket. CDNs pass WebSockets but no other HTTP upgrade, such as the
+//! upgrade that `docker exec` uses.
 //!
 //! The bytes travel as binary messages. An empty message ends one direction, because a CDN that sees the end of one
 //! direction of TCP closes both.

@@ -1,4 +1,4 @@
-//! Tells the copies' entries in `/dev` from the host's own devices.
+//! Tells whether a device in `/dev` belongs to a replicated volume, or is one of the host's own devices.
 
 use std::path::Path;
 

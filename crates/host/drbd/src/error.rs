@@ -1,4 +1,5 @@
-//! Errors of this crate. Their texts are for the user, and stay the same while their cause does.
+//! Errors of the DRBD operations. Their texts are shown to the user, and a text stays the same as long as its cause
+//! does.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! The ext4 file system on a copy's device.
+//! Formats, mounts and grows the ext4 file system on the DRBD device of a replicated volume.
 //!
-//! Each change hangs while the device is frozen, and is therefore made by another program. A daemon with a thread that
-//! hangs could not end, and so no new one could thaw the device.
+//! These operations hang while DRBD has frozen the device, so they run in separate programs. A daemon with a hanging
+//! thread could not exit, and then no new daemon could start and thaw the device.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

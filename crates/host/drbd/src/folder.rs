@@ -1,4 +1,5 @@
-//! A copy's folder: makes, enlarges and deletes its files.
+//! Creates, enlarges and deletes the files that back this host's copy of a replicated volume. Each copy has its own
+//! folder.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};

@@ -1,4 +1,5 @@
-//! The program that the kernel calls at DRBD's events. The host has one for all resources.
+//! Installs the helper script that the kernel calls on DRBD's events. A host has a single helper for all DRBD
+//! resources.
 
 use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt;

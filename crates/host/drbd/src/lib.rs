@@ -1,4 +1,6 @@
-//! The block copies of replicated volumes on one host (ADR 0054).
+//! Manages this host's copies of replicated volumes with DRBD, the kernel's replication of block devices (ADR 0054).
+//!
+//! Each copy is a stack of four layers. The right column names the modules that manage each layer:
 //!
 //! ```text
 //! ext4                  file_system

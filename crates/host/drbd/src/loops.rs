@@ -1,4 +1,4 @@
-//! Loop devices, which make a copy's files into disks for DRBD.
+//! Loop devices, which present the backing files of a replicated volume to DRBD as disks.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -1,5 +1,8 @@
-//! The numbers of DRBD's devices. A copy claims one with a symbolic link from the number to its key, which lasts until
-//! the host boots. So a daemon finds its devices without a program, and without the disk of the copies.
+//! Allocates the minor numbers of DRBD devices: the N in `/dev/drbdN`.
+//!
+//! A volume's copy claims a number with a symbolic link from the number to the copy's key. The link lasts until the
+//! host reboots. So a daemon finds its devices without running a program, and without reading the disk that holds the
+//! copies.
 
 use std::collections::BTreeMap;
 use std::fs;

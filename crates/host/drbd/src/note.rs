@@ -1,5 +1,7 @@
-//! The file with a copy's note. It has two slots, and a write replaces the older one in place. So it needs no room on
-//! the disk, and a torn write leaves the previous note.
+//! The *note* of a replicated volume's copy: a small record of the copy's state, stored in a file beside its data.
+//!
+//! The file has two slots, and a write overwrites the older slot in place. So a write needs no free disk space, and a
+//! torn write leaves the previous note.
 //!
 //! A slot is the SHA-256 of the rest, and then a serial number and the note as JSON, padded with spaces.
 

@@ -1,4 +1,4 @@
-//! Finds and runs the host's programs.
+//! Finds and runs the host's programs that replicated volumes need, such as `drbdsetup`.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! Finds a host's block copies, and gives access to the files and the device of each.
+//! This host's copies of replicated volumes: lists them, and gives access to the files and the DRBD device of each
+//! copy.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Changes a copy's DRBD resource, which has one device, with `drbdsetup`.
+//! Configures the DRBD resource of a replicated volume by running `drbdsetup`. Each resource has one device.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Reads the kernel's present state of a device. That needs no program, and never waits for a disk or a peer.
+//! Reads the present state of a DRBD device from the kernel. This runs no program, and never waits for a disk or a
+//! peer.
 
 use std::fs;
 

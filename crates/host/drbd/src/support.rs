@@ -1,4 +1,5 @@
-//! Finds out whether this host can keep copies, without loading the module.
+//! Checks whether this host has the programs and the DRBD kernel module that replicated volumes need, without loading
+//! the module.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The requests of `linux/loop.h`.
+//! Wrappers for the loop device ioctls of `linux/loop.h`.
 
 use std::fs::File;
 use std::io;

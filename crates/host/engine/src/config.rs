@@ -1,4 +1,5 @@
-//! Configuration of the engine, and the interface to the one thing that it needs from outside: network sandboxes.
+//! Configuration of the container engine, and the trait through which it gets the only thing that it needs from
+//! outside: the network namespaces (sandboxes) of containers.
 
 use std::path::PathBuf;
 

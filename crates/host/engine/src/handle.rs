@@ -1,4 +1,5 @@
-//! A container inside the engine: its record, its present run, and the state that others wait for.
+//! The engine's in-memory handle of one container: its stored record, the resources of its present run, and the state
+//! that callers can wait for.
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};

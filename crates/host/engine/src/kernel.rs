@@ -1,4 +1,4 @@
-//! Checks of the kernel, such as that for the oldest one that containers run on. They change nothing on the host.
+//! Checks of the host's kernel, such as whether it is new enough to run containers. They change nothing on the host.
 
 use crate::error::{EngineError, Result};
 

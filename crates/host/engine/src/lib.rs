@@ -1,7 +1,8 @@
 //! Container engine: containers, exec, logs and volumes, with one supervisor process per host.
 //!
-//! Decides how a container is created, run and removed on this host. Must not know about swarms or networks: sandboxes
-//! come from [`SandboxDriver`], and tasks are containers with some additional data.
+//! The supervisor is the parent of all containers, so they keep running while the daemon restarts. This crate decides
+//! how a container is created, run and removed on this host. It must not know about swarms or networks: network
+//! namespaces come from [`SandboxDriver`], and a swarm's tasks are containers with some additional data.
 //!
 //! ```text
 //!   Engine (tokio) --- unix socket ---> supervisor (one thread) --fork--> helper --libcontainer--> container init

@@ -1,4 +1,5 @@
-//! A folder whose files all change in one step, with the layout that programs made for Kubernetes watch.
+//! Writes a projected volume: a folder whose files are all replaced in one atomic step. It has Kubernetes' layout,
+//! because programs watch that layout for changes.
 //!
 //! ```text
 //!   ..4f1c…/app.conf                 one version, named after a digest of its files

@@ -1,4 +1,5 @@
-//! Writes shipped files to disk: into a new place for a read-only mount, or into a volume that tasks write to.
+//! Writes *shipped files* to disk: the files from a Compose project's folder that a deploy has uploaded. They go into a
+//! new folder for a read-only mount, or into a volume that tasks write to.
 
 mod folder;
 mod private;

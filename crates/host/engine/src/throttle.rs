@@ -1,5 +1,5 @@
-//! Limits for single block devices: `--device-read-bps` and its siblings, and `--blkio-weight-device`. Each is one
-//! write to a cgroup file, which a runtime spec cannot express on cgroup v2.
+//! I/O limits for individual block devices: `--device-read-bps`, the similar flags, and `--blkio-weight-device`. Each
+//! limit is written straight to a cgroup file, because a runtime spec cannot express it on cgroup v2.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 

@@ -1,5 +1,5 @@
-//! The ids that a container in a user namespace has on its host, and the mounts that hide them from the disk (ADR
-//! 0046).
+//! User namespaces of containers (ADR 0046): chooses the range of host ids that a container gets, and makes the
+//! idmapped mounts that keep those ids out of the files on disk.
 
 use std::collections::BTreeMap;
 use std::io;

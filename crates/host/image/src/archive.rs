@@ -1,4 +1,5 @@
-//! Blocking readers and writers for request and response bodies, and the members of an image archive as files.
+//! Helpers for image archives: blocking readers and writers for HTTP bodies, and the unpacking of an archive's members
+//! into temporary files.
 
 use std::collections::BTreeMap;
 use std::fs::File;

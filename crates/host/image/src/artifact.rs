@@ -1,4 +1,5 @@
-//! The result of a build as registries and archives take it: manifests of one or more platforms, with attestations.
+//! Packages the result of a build for a push or an export: the manifests of one or more platforms, with their
+//! attestations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The image store's services for builds: layers without an image, and images made of them.
+//! The image store's API for the builder: adds and pins layers that belong to no image yet, and makes images of them.
 
 use std::collections::BTreeSet;
 use std::fs;

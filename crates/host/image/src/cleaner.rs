@@ -1,5 +1,5 @@
-//! The interface to the part of the daemon that frees disk space. The store cannot do that alone: it knows neither the
-//! build cache nor the services.
+//! The trait through which the image store asks the daemon to free disk space. The store cannot do that alone, because
+//! it knows neither the build cache nor the services.
 
 use skep_boxed::boxed;
 

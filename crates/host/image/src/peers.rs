@@ -1,4 +1,5 @@
-//! The interface to the other hosts of a swarm, from which pulls get images before they ask a registry.
+//! The trait through which the image store reaches the other hosts of a swarm. A pull asks those hosts for the image
+//! before it asks a registry.
 
 use std::io;
 

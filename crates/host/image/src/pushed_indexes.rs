@@ -1,7 +1,7 @@
-//! The indexes that builds have just pushed.
+//! Remembers the image indexes (multi-platform manifests) that builds have just pushed.
 //!
-//! buildx 0.13 follows `build --push` with a plain push of the tag. The store has only one platform's image, which
-//! would replace the index in the registry.
+//! After `build --push`, buildx 0.13 also sends a plain push of the same tag. The image store has only one platform's
+//! image, so that second push would otherwise replace the index in the registry.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The store's part in recovering from power failures: it has new layers marked once they are on disk, has those of
-//! earlier releases checked, and drops the images that have lost a layer. `layer::durability` explains the rules.
+//! Recovery of the image store after a power failure. It marks new layers once they are on disk, checks the layers that
+//! earlier releases wrote, and drops the images that have lost a layer. `layer::durability` explains the rules.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Free space for layers that arrive: measures the disk, has a clean-up made, and refuses what does not fit.
+//! Makes sure that the disk has space for an incoming layer: measures the free space, asks for a clean-up if it is low,
+//! and refuses a layer that does not fit.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Images that hold one archive of shipped files, so that large files travel between nodes as layers do (ADR 0033).
+//! Wraps an archive of a deploy's project files in a hidden image, so that large files travel between nodes in the same
+//! way as layers (ADR 0033).
 
 use std::collections::BTreeSet;
 use std::fs;

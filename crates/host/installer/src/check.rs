@@ -1,4 +1,4 @@
-//! Checks a new program before anything is replaced.
+//! Checks the new skep binary of an upgrade before anything is replaced.
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
-//! The files of an upgrade. A guard and a daemon of different releases share `lock`, `confirmation` and `failure`, so
-//! their names and contents must not change.
+//! Paths and operations of the files that an upgrade uses on a host. The upgrade guard and the daemon share the files
+//! `lock`, `confirmation` and `failure`. They may be of different releases, so the names and contents of these files
+//! must not change.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader};

@@ -1,5 +1,8 @@
-//! The guard: a process of the old program that installs the new one and outlives the daemon's restart. It needs no
-//! manager and no client, so a host gets its old program back also when nobody can reach it.
+//! The upgrade guard: a process of the old binary that installs the new binary, and rolls back if the new daemon does
+//! not come up.
+//!
+//! The guard outlives the daemon's restart, and needs no manager and no client. So a host gets its old binary back even
+//! when nobody can reach it.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The daemon's part of an upgrade.
+//! The daemon's part of an upgrade: it receives and checks the new binary, starts the guard process that installs it,
+//! and confirms the upgrade after the restart.
 
 use std::path::PathBuf;
 use std::time::Duration;

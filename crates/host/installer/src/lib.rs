@@ -1,5 +1,5 @@
-//! Replaces the program of this host's daemon, and puts the old one back if the new daemon does not come up. Must not
-//! know of other hosts, or decide when it is this host's turn.
+//! Upgrades skep on one host: replaces the daemon's binary, and puts the old binary back if the new daemon does not
+//! come up. This crate must not know of other hosts, or decide when it is this host's turn.
 //!
 //! ```text
 //!   old daemon   stage: receive, unpack, check --> install: start the guard

@@ -1,4 +1,5 @@
-//! The kinds of file that contain the program, and the host's tools for each.
+//! The package formats in which an upgrade can arrive, such as .deb and .rpm, and the host's tools that unpack and
+//! install them.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The content of a regular file as blocks of data between holes.
+//! Reads and writes the content of a possibly sparse file, as blocks of data with holes between them.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! Errors of both sides of a copy.
+//! Errors of a folder copy, on both the source and the target.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Makes a folder on one host an exact copy of a folder on another, in rounds, over any byte stream.
+//! Copies a folder exactly from one host to another over any byte stream, much like rsync. It works in *rounds*, and
+//! each round sends only what has changed since the previous round.
 //!
 //! The source calls [`serve`]. The target makes a [`Receiver`] and asks for [`RoundKind::Live`] rounds while the
 //! folder is in use, then for a [`RoundKind::Last`] round when its writers have stopped. Both sides block and need

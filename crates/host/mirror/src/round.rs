@@ -1,4 +1,4 @@
-//! Rounds as the caller sees them: their kinds, their progress and their result.
+//! The public types that describe a round, which is one pass of copying: its kind, its progress and its result.
 
 use std::time::Duration;
 

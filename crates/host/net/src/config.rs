@@ -1,4 +1,4 @@
-//! Configuration of the host's network side.
+//! Configuration of container networking on this host.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

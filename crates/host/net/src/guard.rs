@@ -1,17 +1,17 @@
-//! Rules in a container's namespace that limit who may connect to whom over overlays: which tasks the container may
-//! connect to, and whose connections it accepts.
+//! nftables rules in a container's namespace that limit who may connect to whom over overlays: which tasks the
+//! container may connect to, and whose connections it accepts.
 //!
 //! ```text
 //! chain deny  { type filter hook output priority 0; ip daddr @denied ct direction original goto rejected }
 //! chain admit { type filter hook input priority 0; iifname eth0 ct direction original goto admit-eth0 }
-//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept; reject } # the second for the
-//! mesh
+//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept;    # this is for the mesh
+//!                    reject }
 //! ```
 //!
-//! Both ends refuse, so that neither a host with an outdated plan nor a compromised one lets a connection through.
-//! Replies pass: a task that may not be connected to may still connect. The chains come after address translation and
-//! so match tasks' addresses, not VIPs. An open connection is reset once its client is no longer allowed. Networks with
-//! IPv6 have the same rules for their IPv6 addresses.
+//! Both ends of a connection check it, so that neither a host with an outdated plan nor a compromised host lets a
+//! connection through. Replies pass: a task that may not be connected to may still connect. The chains come after
+//! address translation and so match tasks' addresses, not VIPs. An open connection is reset once its client is no
+//! longer allowed. Networks with IPv6 have the same rules for their IPv6 addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

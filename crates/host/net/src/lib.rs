@@ -1,5 +1,5 @@
-//! The network side of one host: namespaces of containers, bridge networks, published ports, the container resolver,
-//! and the swarm's overlays and mesh.
+//! Container networking on one host: network namespaces, bridge networks, published ports, the containers' DNS
+//! resolver, and the swarm's overlay networks and routing mesh.
 //!
 //! ```text
 //!            sandbox::setup                                   dataplane::apply(plan)

@@ -1,7 +1,7 @@
-//! The address on this host's own interface that stands for its advertised address.
+//! Finds the local address that corresponds to this host's advertised address.
 //!
 //! Other hosts know a host by its advertised address. Behind one-to-one NAT, as in most clouds, no interface has that
-//! address: a router translates it. Sockets, VXLAN links and rules then need the local one.
+//! address: a router translates it. Sockets, VXLAN links and rules then need the local address.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! The host's link to the network of Kubernetes' pods, which is their way out (ADR 0053).
+//! The link between the host and the network of Kubernetes pods. The pods use it as their gateway to the outside
+//! (ADR 0053).
 //!
 //! ```text
 //!   pod: eth0 10.244.128.7 --- br0 --- pod-<tag>  10.244.0.1      the gateway, the same on every host

@@ -1,6 +1,7 @@
-//! Sockets for the proxy: into overlays, and on ports of the host for as long as no container wants them.
+//! Sockets of the built-in proxy: its connections into overlay networks, and its listeners on ports of the host. A
+//! listener gives its port up when a container publishes that port.
 //!
-//! The proxy's process makes the sockets. The daemon's instance knows the overlays, and takes ports back.
+//! The proxy's process creates the sockets. The daemon knows the overlays, and takes ports back from the proxy.
 
 use std::fs::File;
 use std::io;

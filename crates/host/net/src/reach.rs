@@ -1,4 +1,5 @@
-//! Tries whether a task on an overlay answers this host, by the way that the mesh and the proxy take.
+//! Tests whether this host can reach a task on an overlay network, over the same path that the routing mesh and the
+//! proxy use.
 
 use std::io;
 use std::net::SocketAddrV4;

@@ -1,4 +1,4 @@
-//! Networks of one host with IPv6, against the real kernel. Needs root.
+//! Tests of networks of one host with IPv6, against the real kernel. Needs root.
 
 #![allow(clippy::unwrap_used, reason = "the lint's exception knows test functions only, not what they call")]
 

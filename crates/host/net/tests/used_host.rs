@@ -1,4 +1,5 @@
-//! Hosts that had networks, routes and name servers before skep. Against the real kernel; needs root.
+//! Tests on hosts that already had networks, routes and name servers before skep came. They use the real kernel and
+//! need root.
 
 #![allow(clippy::unwrap_used, reason = "the lint's exception knows test functions only, not what they call")]
 

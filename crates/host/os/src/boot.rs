@@ -1,4 +1,5 @@
-//! The id of this boot. As long as it stays the same, files hold what was written to them, synced or not.
+//! The boot id of the host. While the id stays the same, the host has not rebooted, so files still hold everything that
+//! was written to them, even without a sync.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Files that are replaced as a whole: a reader finds the old contents or the new ones, never a part. Also reads the
-//! host's own text files.
+//! Replaces files atomically: a reader finds either the old or the new contents, never a part. This module also reads
+//! the host's text files, such as `/etc/hosts`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};

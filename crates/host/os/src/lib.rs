@@ -1,9 +1,11 @@
-//! Small services of the operating system that every other crate needs: files replaced atomically and synced, clocks,
-//! threads for blocking work, the id of this boot, the size of the host's memory, its root certificates, facts
-//! about sockets, look-ups of names, closing HTTP requests without a reset, processes that outlive the daemon, and the
-//! records of crashes.
+//! Small wrappers around the operating system that the other crates share.
 //!
-//! Knows nothing of containers, images or swarms. The modules that the client needs also build for macOS and Windows.
+//! They cover atomic and synced file writes, clocks, threads for blocking work, the boot id, the host's memory, root
+//! certificates, sockets and name look-ups. There are also modules for helper processes that outlive the daemon, for
+//! records of crashes, and for answering an HTTP request early without a connection reset.
+//!
+//! This crate knows nothing of containers, images or swarms. The modules that the client needs also build for macOS and
+//! Windows.
 
 #[cfg(target_os = "linux")]
 pub mod boot;

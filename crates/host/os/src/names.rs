@@ -1,8 +1,8 @@
-//! Looks names up as the host does, without loading its modules into this process.
+//! Resolves host names as the host does, without loading the host's NSS modules into this process.
 //!
-//! The program has its own static C library. A module of `/etc/nsswitch.conf` would bring the host's with it, and two C
-//! libraries in one process crash. So the linker takes the loading of modules out (`cli/src/sys.rs`), and the host's
-//! own program `getent` asks them. Without modules, or if `getent` finds nothing, `/etc/hosts` and DNS decide.
+//! The program has its own static C library. A module of `/etc/nsswitch.conf` would load the host's C library too, and
+//! two C libraries in one process crash. So the linker takes the loading of modules out (`cli/src/sys.rs`), and the
+//! host's own program `getent` asks them. Without modules, or if `getent` finds nothing, `/etc/hosts` and DNS decide.
 
 use std::net::IpAddr;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! What the kernel knows about sockets.
+//! Asks the kernel about sockets: how many bytes a peer has not read yet, and which process listens on a TCP port.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! C library calls of the clocks, sockets, writeback and the allocator.
+//! `unsafe` wrappers of C library calls for clocks, sockets, writeback and the allocator.
 
 #[cfg(target_env = "gnu")]
 pub(crate) mod addresses;

@@ -1,4 +1,5 @@
-//! Passes the proxies and the private authorities to git, and tells its temporary failures from the others.
+//! Passes the daemon's HTTP proxies and private certificate authorities to git, and recognises which of git's failures
+//! are temporary.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The one way out of the host: HTTP clients with the daemon's proxies, the authorities that it trusts, and the rule
-//! for repeating a request. Registries, S3, ACME, single sign-on, alerts and git all use it.
+//! Shared setup of all HTTP clients that connect to outside services: the daemon's proxies, the trusted certificate
+//! authorities, and the retry policy. Registries, S3, ACME, single sign-on, alerts and git all use it.
 //!
 //! The settings hold for the whole process, as the environment does. A child process gets them by [`environment`].
 //! Knows nothing of what the requests are for.

@@ -1,4 +1,5 @@
-//! The proxies and the private authorities of this process, and how a child process gets them.
+//! The HTTP proxies and private certificate authorities that this process uses for outgoing connections, and how a
+//! child process inherits them.
 
 use std::sync::{Arc, LazyLock, RwLock};
 

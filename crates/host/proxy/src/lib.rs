@@ -1,11 +1,13 @@
-//! The HTTP and TLS proxy of one host, and the code that orders and issues its certificates.
+//! skep's built-in reverse proxy for HTTP, TLS and TCP, which runs on each host, and the code that orders and issues
+//! its certificates.
 //!
 //! ```text
 //! listener --> connection --> request --> middleware --> forward --> upstream
 //!              PROXY, TLS     routing                    retries     backends and their connections
 //! ```
 //!
-//! Carries out what the crate `routes` compiled. Must not know labels, swarm services or network namespaces.
+//! It serves the configuration that the crate `routes` has compiled. It must not know labels, swarm services or network
+//! namespaces.
 //!
 //! Read first: [`Proxy`], then `request`.
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! Counts of requests.
+//! The proxy's request metrics: the number, duration and size of requests, by router, status and method.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Applies network policies and guards to the calls that pass the proxy on their way to a pod.
+//! Enforces network policies and other access rules on the calls that pass the proxy on their way to a Kubernetes pod.
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;

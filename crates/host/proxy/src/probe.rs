@@ -1,4 +1,4 @@
-//! Asks a port of this host for a route, whichever program answers there.
+//! Sends a HEAD request to one of this host's own ports, to test whether the program that listens there serves a route.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The proxy's public interface. It applies plans, and starts no thread and opens no port until a plan needs one.
+//! The proxy's public interface. It applies *plans*, each of which is the proxy's whole configuration. It starts no
+//! thread and opens no port until a plan needs it.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! One request, from its head to the end of its response.
+//! Handles one HTTP request in the proxy: finds its router, has it served, and counts and logs it when the response has
+//! ended.
 
 use std::borrow::Cow;
 use std::io;

@@ -1,7 +1,7 @@
-//! Each client's share of the host's connections.
+//! Limits how many of the proxy's connections one client may hold, so that no client can lock the others out.
 //!
 //! A client gets another connection only while it has fewer than remain free. So one client takes half of them at most,
-//! a second one half of the rest, and a client with few connections still finds room.
+//! a second client half of the rest, and a client with few connections still finds room.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,5 +1,5 @@
-//! A plan together with the state of its routers and services. Each request reads the newest table, so a change cuts
-//! no connection.
+//! The proxy's routing table: its configuration, together with the runtime state of its routers and services. Each
+//! request reads the newest table, so a change of the configuration cuts no connection.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;

@@ -1,5 +1,5 @@
-//! Sends a task the leader's request. It takes the proxy's way to the task, but is neither counted nor logged, and
-//! keeps no service awake.
+//! Sends a task the HTTP request with which the leader checks a site. The request takes the proxy's path to the task,
+//! but is neither counted nor logged, and does not keep a service from scaling to zero.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A folder of data as a tar, and back: all of it, or an error that names a file. Everything here blocks.
+//! Packs a folder into a tar, and unpacks a tar into a folder. Either every file is transferred, or the error names the
+//! file that failed. All calls block.
 //!
 //! Contents, numeric owners, modes, modification times, links, hard links, FIFOs, devices and the attributes of
 //! [`is_image_xattr`](crate::is_image_xattr) are kept. Holes travel as zeros, and become holes again. Both directions

@@ -1,7 +1,9 @@
-//! The tar format: a stream of members, read and written byte for byte. Knows nothing of images or volumes.
+//! Reads and writes tar archives, and keeps the names and contents of their members exact, byte for byte. This crate
+//! knows nothing of images or volumes.
 //!
-//! The tar crate parses the fields of a header, and nothing more. Its archives would change files: it normalises names
-//! and link targets, ends an extended record at a newline in its value, and takes the map of a sparse file for content.
+//! The `tar` crate is used only to parse the fields of a header. Its own reader and writer would change files: it
+//! normalises names and link targets, ends an extended record at a newline in its value, and takes the map of a sparse
+//! file for content.
 //!
 //! Read first: [`Member`], [`Reader`] and [`Writer`]. [`folder`] turns a whole folder of data into a tar, and back.
 

@@ -1,4 +1,4 @@
-//! Tars of this writer and of GNU tar, whole and cut short.
+//! Tests of reading tars that this crate's writer and GNU tar have made, both complete and truncated.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

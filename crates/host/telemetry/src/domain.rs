@@ -1,4 +1,5 @@
-//! Follows a domain's DNS records as a visitor does, and asks each address which server it is.
+//! Checks that a domain leads to the swarm: resolves its DNS records as a visitor would, and asks each address which
+//! server it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};

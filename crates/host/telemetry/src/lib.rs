@@ -1,4 +1,5 @@
-//! Reads the host's counters, checks the swarm's domains, and sends alerts and OpenTelemetry to other systems.
+//! The input and output of monitoring: reads the host's counters, checks the swarm's domains, and sends alerts and
+//! OpenTelemetry data to other systems.
 //!
 //! Must not know containers or swarms. The modules are independent.
 

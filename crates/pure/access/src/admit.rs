@@ -1,4 +1,5 @@
-//! The one door for writes: checks the caller's role, and hands the intent to the rules of its kind.
+//! Admission control: every write that a user requests passes `admit`. It checks the caller's role, and hands the
+//! requested write (the intent) to the rules for that kind of object.
 
 use skep_model::access::Role;
 use skep_store::{Batch, Change, View};

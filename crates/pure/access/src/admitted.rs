@@ -1,4 +1,5 @@
-//! The result of admitting an intent.
+//! The result of an accepted write: the batch of changes to commit, its lines for the audit log, and the reply to the
+//! caller.
 
 use skep_model::backup::Credential;
 use skep_model::resource::Kind;

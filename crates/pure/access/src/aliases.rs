@@ -1,4 +1,5 @@
-//! Decides which of a service's aliases other stacks' routes may not rely on.
+//! Finds the network aliases of a service that an operator may have chosen. The routes of other stacks must not rely on
+//! such an alias.
 
 use std::collections::BTreeSet;
 

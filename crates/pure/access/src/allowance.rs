@@ -1,4 +1,5 @@
-//! Limits how fast a caller who is no admin can fill the audit log, which drops its oldest file when it is full.
+//! A rate limit on the audit log for callers who are not admins. The log drops its oldest file when it is full, so a
+//! flood of requests could erase earlier entries.
 //!
 //! Requests beyond the limit are refused. Dropping their lines instead would let a caller act unrecorded.
 

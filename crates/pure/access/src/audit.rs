@@ -1,4 +1,4 @@
-//! Lines of the audit log. They have names and ids, and never values, tokens or labels.
+//! Builds the lines of the audit log. A line has names and ids, and never values, tokens or labels.
 
 use skep_model::NodeId;
 use skep_model::resource::ResourceKey;

@@ -1,5 +1,5 @@
-//! The facts about replicated volumes (ADR 0054) that admission shares with the leader and the lists: which nodes can
-//! keep a copy, and what their reports show.
+//! Queries about replicated volumes (ADR 0054): which nodes can keep a copy, and what the nodes report about their
+//! copies. Admission, the leader and the list commands all use them.
 
 use std::net::Ipv4Addr;
 

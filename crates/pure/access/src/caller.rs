@@ -1,4 +1,4 @@
-//! The sender of an intent. The face that took the request has checked its credential.
+//! The authenticated caller of a write. The API that received the request has already checked the caller's credential.
 
 use skep_model::Timestamp;
 use skep_model::access::Role;

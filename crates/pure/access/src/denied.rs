@@ -1,4 +1,5 @@
-//! Reasons for not admitting an intent. The variants differ in the text and status that Docker's clients expect.
+//! The errors with which admission refuses a write. The variants differ in the text and status that Docker's clients
+//! expect.
 
 use skep_model::ErrorKind;
 use skep_model::error::{Invalid, RpcCode};

@@ -1,4 +1,5 @@
-//! Inputs of a decision that are not in the View: time, random numbers, and the results of work on this host.
+//! The inputs of admission that are not in the swarm's state: the time, random numbers, and the results of I/O that the
+//! daemon does on request, such as looking up an image.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Finds the data that no backup can have, because it has no home.
+//! Finds the data that backups cannot include, such as anonymous volumes and some bind mounts. Backups cover only data
+//! with a home, which is the node that the swarm has recorded as holding it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

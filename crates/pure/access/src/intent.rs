@@ -1,4 +1,4 @@
-//! The writes that a caller can ask for, independent of the API that carried the request.
+//! `Intent`, the list of all writes that a caller can request. An intent is the same whichever API carried the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

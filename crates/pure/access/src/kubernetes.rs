@@ -1,6 +1,8 @@
-//! Decides what a client of the Kubernetes API may do: by its role in skep, and by the roles that are bound to it.
+//! Authorization for the Kubernetes API: decides what a client may do, from its role in skep and the RBAC roles that
+//! are bound to it.
 //!
-//! This is the first of two checks. The door then judges what a write was compiled to, as it does for an operator.
+//! This is the first of two checks. A write is then compiled to services, and `admit` checks these services as it does
+//! for an operator.
 
 mod roles;
 mod rules;

@@ -1,5 +1,9 @@
-//! Decides what a caller may do, and turns every write to the swarm's state into a batch (ADR 0025). Must not know
-//! HTTP types, passwords, or how a batch is committed.
+//! Authorization and admission control. Every write that a user requests passes this crate, which checks that the
+//! caller may make the write and turns it into a batch of changes (ADR 0025).
+//!
+//! The crate does no I/O, so that all rules can be tested without a daemon. It must not know HTTP types, passwords, or
+//! how a batch is committed. In the diagram, the `View` is a snapshot of the state and the `Intent` is the requested
+//! write.
 //!
 //! ```text
 //!   View, Caller, Intent, Facts --admit--> Admitted { batch, audit, reply }

@@ -1,4 +1,5 @@
-//! Decides what the operator of some stacks may touch. An object belongs to the stack in its label.
+//! Decides which objects an operator may touch. An operator is a role that is limited to some stacks, and an object
+//! belongs to the stack that its label names.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Ports that no service may publish.
+//! The ports that the swarm needs for itself, and that no service may therefore publish.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Removes the proxy's settings from texts for callers who are no admins. Errors quote them: a DNS hook's URL may hold
-//! a token, and its output anything.
+//! Removes the values of the proxy's settings from error texts, for callers who are not admins. The URL of a DNS hook
+//! may hold a token, and the hook's output may hold anything.
 
 use skep_model::certificate::{Certificate, is_public_reason};
 use skep_model::explain::Explanation;

@@ -1,4 +1,4 @@
-//! The context of one decision, with the steps that all kinds share.
+//! The context in which one write is admitted, with the authorization and audit steps that all kinds of objects share.
 
 use skep_model::access::Role;
 use skep_store::{Batch, Change, ObjectKey, Refused, View};

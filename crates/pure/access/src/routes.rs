@@ -1,4 +1,4 @@
-//! The roles that a route of the API can need. Each route names one where `server` describes it.
+//! The roles that an API route can require. The route table in `server` names a requirement for each route.
 
 /// The variants from `Service` on are open to admins, and to the operators of the stack that the route's object belongs
 /// to. A route whose path names no object creates one.

@@ -1,4 +1,4 @@
-//! The volumes that a backup, a restore or a listing of snapshots is about.
+//! The set of volumes that a user has chosen for a backup, a restore or a listing of snapshots.
 
 use std::collections::BTreeSet;
 

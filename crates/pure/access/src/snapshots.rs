@@ -1,4 +1,4 @@
-//! Decides which snapshots a caller may list. An operator sees those that were made of the role's stacks.
+//! Decides which backup snapshots a caller may list. An operator sees only the snapshots of the operator's own stacks.
 
 use skep_model::Timestamp;
 use skep_model::backup::{SWARM_STATE, Snapshot, TargetSlot};

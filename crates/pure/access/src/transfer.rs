@@ -1,4 +1,5 @@
-//! Requests that give a volume new files or another copy, and the plans for them.
+//! The types for importing, copying and renaming a volume: the request, and the plan that says which node does the
+//! work.
 
 use std::time::Duration;
 

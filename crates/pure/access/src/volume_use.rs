@@ -1,4 +1,5 @@
-//! Finds the volumes that tasks and services use. It errs towards more, because it decides who is affected by a write.
+//! Finds the volumes that tasks and services use. In doubt it includes a volume, because the result decides who is
+//! affected by a write.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A host's jobs of backups and restores: the next step that the leader's orders call for, and the states to report.
+//! The state machine of a host's backup and restore jobs. It turns the leader's orders into steps, and keeps the job
+//! states that the host reports.
 //!
 //! The caller takes every step that [`Jobs::next_step`] returns, passes the results to [`Jobs::note`], and sends
 //! [`Jobs::report`]. It asks again after each event, when the orders change, and at [`Jobs::wakes_at`]. Times are those

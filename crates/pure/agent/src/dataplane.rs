@@ -1,8 +1,10 @@
-//! Makes the plan of a host's data plane from its assignments: overlays, balancers, names, the mesh.
+//! Computes a host's wanted network configuration (its data plane) from the leader's assignments: overlay networks,
+//! load balancers, DNS names and the routing mesh.
 //!
-//! Decides which containers are reachable under which name, and which get new connections. Must not know what a link or
-//! a rule looks like. The same assignments give the same plan on every host, except for the host's own addresses and
-//! the backend with which it starts a round, so that hosts do not all start with the same one.
+//! The plan says which containers are reachable under which name, and which containers get new connections. This module
+//! must not know how links or firewall rules are made. The same assignments give the same plan on every host, except
+//! for the host's own addresses and the first backend of each round robin, which differs so that hosts do not all start
+//! with the same backend.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! Decides how long a task's open requests may take before it gets its stop signal. Many servers exit at once on that
-//! signal.
+//! Connection draining: decides how long a task may finish its open requests before it gets its stop signal. Many
+//! servers exit at once on that signal.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Time until which a task may run on a host that no manager answers: `skep.stop-after`.
+//! Computes the deadline of a task with the label `skep.stop-after`: the time until which it may run on a host that no
+//! manager answers.
 //!
-//! It counts from the moment at which the last answered heartbeat was *sent*. The leader cannot have received it
-//! earlier, so the leader's own count began no earlier, however long the answer took. The supervisor measures the time
-//! and kills the task, so that the rule holds even if the daemon is paused or dead. The leader's half is
+//! The time counts from the moment at which the last answered heartbeat was *sent*. The leader cannot have received the
+//! heartbeat earlier, so the leader's own count began no earlier, however long the answer took. The supervisor measures
+//! the time and kills the task, so that the rule holds even if the daemon is paused or dead. The leader's half is
 //! `control::orchestrate::fence`.
 
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The host's half of the failover delay (ADR 0022): when the only writer of shared storage may start, and when it must
-//! stop because the host is cut off. The leader's half is `control::only_writer`.
+//! Fencing on the host, for a task that must be the only writer of shared storage (ADR 0022).
+//!
+//! It decides when such a task may start, and when it must stop because the host is cut off from the swarm. The
+//! leader's half, which delays the failover, is `control::only_writer`.
 //!
 //! Times are durations since the host's boot.
 

@@ -1,4 +1,4 @@
-//! Pods on their host's network, and the addresses with which hosts are on the pods' network.
+//! Finds the Kubernetes pods that use their host's network, and the addresses that hosts have on the pod network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

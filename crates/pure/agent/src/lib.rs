@@ -1,12 +1,15 @@
-//! The worker's decisions: what to do about the tasks that a host was given, and what its data plane should be.
+//! The logic of the agent, which runs on every node and carries out the tasks that the leader has assigned to it.
 //!
-//! Decides the next step of each task ([`task`]), how a task's spec becomes a container ([`spec`]), what the data plane
-//! of this host is ([`dataplane`]), what a container's resolver answers ([`dns`]), which manager the agent asks for a
-//! session ([`search`]), when it gives up a silent one ([`session`]), what it reports ([`reports`]), which containers
-//! the swarm has to record ([`attachments`]), when a task may start beside another ([`slot`], `guard`), what becomes of
-//! its volumes ([`volumes`]) and their backups ([`backups`]), and until when it may run on a host that no manager
-//! answers ([`fence`], `isolation`). Must not know how any of it is done: effects come out as values, their results go
-//! in as events, and time is an argument.
+//! The crate does no I/O, so that tests and the simulator can drive it: actions come out as values, their results go in
+//! as events, and time is an argument. It decides:
+//!
+//! - the next step of each task ([`task`]), and how a task's spec becomes a container ([`spec`]);
+//! - the host's network configuration ([`dataplane`]), and the answers to containers' DNS queries ([`dns`]);
+//! - which manager to connect to ([`search`]), when to give up a silent leader ([`session`]), and what to report
+//!   ([`reports`], [`attachments`]);
+//! - when a task may start beside another task ([`slot`], `guard`), and how long it may run while no manager answers
+//!   ([`fence`], `isolation`);
+//! - what happens to volumes ([`volumes`]) and their backups ([`backups`]).
 //!
 //! Read first: [`task`], then [`worker`], which has one state machine per task. [`pod`] runs the containers of a pod.
 #![forbid(unsafe_code)]

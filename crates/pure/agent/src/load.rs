@@ -1,4 +1,5 @@
-//! Decides which of this host's tasks have their CPU measured, and turns their counters into cores.
+//! Measures CPU load for autoscaling: chooses the tasks on this host to measure, and converts their CPU time to a
+//! number of cores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

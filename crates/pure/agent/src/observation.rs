@@ -1,4 +1,4 @@
-//! What the agent learns about one container, of a plain task or of a pod.
+//! The result of inspecting one container on the host: whether it exists, runs and is healthy, and how it exited.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,5 @@
-//! This host's part in the calls between pods that pass the proxies.
+//! The part of a host's network plan that sends calls between Kubernetes pods through the proxies instead of the
+//! kernel's load balancers.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};

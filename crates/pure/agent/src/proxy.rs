@@ -1,4 +1,5 @@
-//! The addresses that this host's proxy works with.
+//! Finds the addresses that this host's proxy needs: its own address on each overlay, and the addresses of its
+//! backends.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,5 +1,7 @@
-//! Decides how a node follows the role that the leader wants for it: first its certificate, then its manager, then its
-//! place in consensus. Also decides when a certificate is renewed.
+//! Decides the steps by which a node is promoted or demoted. The node first gets a certificate for the new role, then
+//! starts or stops its manager, and then changes its place in Raft.
+//!
+//! The module also decides when a node's certificate is renewed.
 
 use std::time::Duration;
 

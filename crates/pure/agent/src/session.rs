@@ -1,5 +1,5 @@
-//! A worker's session with the leader: when to send a heartbeat, when to give up a silent leader, and whether a change
-//! applies to the assignments that this host has.
+//! Decides the timing of a worker's session with the leader: when to send a heartbeat, and when to give up a silent
+//! leader. It also checks that an update fits the assignments that this host has.
 //!
 //! Times are durations since any fixed moment, on a clock that never jumps.
 

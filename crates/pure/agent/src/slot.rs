@@ -1,4 +1,4 @@
-//! Holds a stop-first task back until no earlier container of its slot runs on this host.
+//! Delays a `stop-first` task until no earlier container of its slot runs on this host.
 //!
 //! The leader cannot ensure that. It gives up a task whose node is down, and the node may return with the container
 //! still running. So the host checks for itself, from what it runs, and without a time limit.

@@ -1,4 +1,4 @@
-//! Converts a task's spec to a container of the engine, with Docker's names and labels. Pure.
+//! Converts a task's spec to the configuration of a container, with the names and labels that Docker would give it.
 
 mod extras;
 pub mod pod;

@@ -1,7 +1,8 @@
-//! The host's half of volumes with a home (ADR 0027): the next step on its disk, and whether a task may use a volume.
+//! Decides what a host does with the volumes that the swarm manages: the next step on its disk, and whether a task may
+//! use a volume (ADR 0027).
 //!
-//! Each function compares the leader's order with the host's own report of its disk. The caller takes steps only for
-//! orders that a leader has sent to this daemon, never for those that it read from the disk.
+//! Each function compares the leader's order with the host's own report of its disk. The caller acts only on orders
+//! that a leader has sent to this daemon, never on saved orders that it read from the disk.
 
 pub mod fetch;
 mod pace;

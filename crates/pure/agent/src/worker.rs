@@ -1,6 +1,8 @@
-//! All tasks of one host. Each has a state machine, which is made when the task is assigned and dropped when nothing of
-//! it is left. The worker decides what concerns more than one machine: when a task may start, and when it must give way
-//! to its replacement.
+//! Runs the state machines of all tasks on one host. A machine is created when its task is assigned, and dropped when
+//! nothing of the task is left.
+//!
+//! The worker itself decides what concerns several tasks: when a task may start, and when it must give way to its
+//! replacement.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! `/skep/accounts`, `/skep/tokens` and `/skep/audit`.
+//! JSON bodies of the routes for accounts, API tokens and the audit log: `/skep/accounts`, `/skep/tokens` and
+//! `/skep/audit`.
 
 use serde::{Deserialize, Serialize};
 use skep_model::access::Role;

@@ -1,4 +1,4 @@
-//! Bodies of the routes that steer a service's automation.
+//! JSON bodies of the routes that control a service's automation, such as running a scheduled job now.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! Requests about the backup target, backups and restores. The descriptions that answer them are in
-//! [`skep_model::overview`].
+//! JSON bodies of the requests that set the backup target and start backups and restores. The types of most responses
+//! are in [`skep_model::overview`].
 
 use serde::{Deserialize, Serialize};
 use skep_model::overview::SnapshotRow;

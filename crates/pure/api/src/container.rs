@@ -1,4 +1,4 @@
-//! Containers, exec instances, stats and top, as JSON.
+//! JSON types of the Docker API for containers, exec instances, stats and `docker top`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The name servers of containers and services.
+//! Validates the DNS servers that a request gives to a container or a service.
 
 use skep_model::dns::{invalid_name_server, is_name_server};
 

@@ -1,4 +1,4 @@
-//! A line of `/events`, with the old members beside the new ones.
+//! One event in the stream of `/events`. As in Docker, it has the fields of old API versions beside the current fields.
 
 use std::collections::BTreeMap;
 

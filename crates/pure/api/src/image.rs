@@ -1,4 +1,4 @@
-//! Images, and a registry's data about them.
+//! JSON types of the Docker API for images, and for what a registry says about an image.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `/info`, `/version` and `/system/df`.
+//! JSON responses of the Docker API's `/info`, `/version` and `/system/df`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `/skep/join-tokens`: an endpoint of our own, in Docker's style.
+//! JSON bodies of `/skep/join-tokens`, skep's own route for join tokens with a limited life or number of uses.
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;

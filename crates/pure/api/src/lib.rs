@@ -1,9 +1,9 @@
-//! The Docker Engine API and skep's own routes as types: request and response bodies, and their conversion from and to
-//! `model`.
+//! The JSON types of the Docker Engine API and of skep's own routes: request and response bodies, and their conversion
+//! to and from the crate `model`.
 //!
-//! Decides how a value looks in JSON (names, omitted fields, `null` against `[]`, times, durations), exactly as moby
+//! It decides how a value looks in JSON (names, omitted fields, `null` against `[]`, times, durations), exactly as moby
 //! does, and which parts of a request can be carried out: a field that is not supported is refused
-//! ([`ConvertError::Unserved`]), never dropped. Must not know sockets, routes, the engine or the store.
+//! ([`ConvertError::Unserved`]), never dropped. It must not know sockets, routes, the engine or the store.
 //!
 //! Read first: [`go_json`] (how Go reads JSON), then [`service`]. A service must come back exactly as it was sent, or
 //! every `docker stack deploy` would restart every task.

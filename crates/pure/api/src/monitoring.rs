@@ -1,4 +1,4 @@
-//! `/skep/alerts`, `/skep/usage` and `/skep/metrics/targets`.
+//! JSON bodies of the monitoring routes, such as `/skep/alerts`, `/skep/usage` and `/skep/metrics/targets`.
 
 use serde::{Deserialize, Serialize};
 use skep_model::usage::{RequestCounts, Usage};

@@ -1,5 +1,5 @@
-//! Networks of the swarm and of this host, in Docker's two shapes: as `/networks` lists them, and inside a task's
-//! attachment.
+//! JSON types of the Docker API for networks. Docker has two forms of a network: one in the responses of `/networks`,
+//! and another inside a task's network attachment.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

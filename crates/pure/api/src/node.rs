@@ -1,4 +1,4 @@
-//! Nodes, as `/nodes` shows and changes them.
+//! JSON types of the Docker API for swarm nodes, as `/nodes` shows and changes them.
 
 use serde::{Deserialize, Serialize};
 use skep_model::node as model;

@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! JSON types of the Docker API for secrets and configs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

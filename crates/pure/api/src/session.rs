@@ -1,4 +1,4 @@
-//! `/skep/sign-in` and `/skep/session`.
+//! JSON bodies for signing in to the dashboard, and for its sessions: `/skep/sign-in` and `/skep/session`.
 
 use serde::{Deserialize, Serialize};
 use skep_model::access::Role;

@@ -1,4 +1,5 @@
-//! `/skep/settings`, `/skep/dashboard`, `/skep/kubernetes` and `/skep/proxy/update`.
+//! JSON bodies of the routes for the swarm's settings: `/skep/settings`, `/skep/dashboard`, `/skep/kubernetes` and
+//! `/skep/proxy/update`.
 
 use std::collections::BTreeMap;
 

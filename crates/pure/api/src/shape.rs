@@ -1,5 +1,7 @@
-//! Responses whose members depend on the API version. Handlers answer in the shape of 1.51, and these functions convert
-//! that. So a manager can also convert the answer of a node with an older release.
+//! Converts responses to the API version that the client asked for.
+//!
+//! Handlers always answer in the format of version 1.51, so a manager can also convert the answer of a node that runs
+//! an older release.
 
 use serde_json::{Value, json};
 

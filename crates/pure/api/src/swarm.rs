@@ -1,4 +1,4 @@
-//! The cluster object: `/swarm`, and the `Swarm` section of `/info`.
+//! JSON types of the Docker API for the swarm itself: `/swarm`, and the `Swarm` section of `/info`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

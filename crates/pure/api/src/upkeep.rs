@@ -1,4 +1,5 @@
-//! Draining a node, measuring its disk and upgrading hosts. A digest is a SHA-256 in hex.
+//! JSON bodies for host maintenance: draining a node, measuring its disk and upgrading hosts. Every digest here is a
+//! SHA-256 in hex.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Volumes of this host.
+//! JSON types of the Docker API for the volumes of one host.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Requests about a volume's home, below `/skep/volumes`. A node is given by its hostname or id.
+//! JSON bodies of the requests below `/skep/volumes`, such as moving a volume or promoting one of its copies. They name
+//! a node by its hostname or id.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Imports, exports, copies and renames of volumes.
+//! JSON bodies for importing, exporting, copying and renaming volumes.
 
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;

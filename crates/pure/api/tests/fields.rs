@@ -1,4 +1,4 @@
-//! Every field of Docker's requests is served, refused, or listed with a reason in `fields.txt`.
+//! Tests that every field of Docker's requests is supported, refused, or listed with a reason in `fields.txt`.
 //!
 //! A field counts as served or refused if it changes the result of the request's conversion. For requests that reach
 //! the engine unconverted, `cargo xtask tidy` also checks that some code reads each field.

@@ -1,4 +1,4 @@
-//! Properties of the parsers for references, Go's JSON, filters and times.
+//! Property tests of the parsers for image references, Go's JSON, filters and times.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

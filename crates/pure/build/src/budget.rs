@@ -1,4 +1,5 @@
-//! Limits the memory of one plan. A short Dockerfile can repeat a long variable in any number of places.
+//! Limits the memory that planning one build may use. Without a limit, a short Dockerfile could fill the memory by
+//! repeating a long variable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

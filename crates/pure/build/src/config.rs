@@ -1,5 +1,5 @@
-//! Instructions that change an image's config. The config stays JSON, so that members which skep does not know are
-//! inherited.
+//! Applies the Dockerfile instructions that change an image's config, such as `CMD`. The config stays JSON, so that
+//! fields which skep does not know are inherited from the base image.
 
 use std::collections::BTreeMap;
 

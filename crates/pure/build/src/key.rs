@@ -1,4 +1,4 @@
-//! Cache keys. Two steps have the same key only if they do the same to the same files.
+//! Computes the cache keys of build steps. Two steps have the same key only if they do the same work on the same files.
 
 use std::collections::BTreeMap;
 use std::io;

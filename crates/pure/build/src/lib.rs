@@ -1,7 +1,7 @@
-//! The Dockerfile language: turns text into a plan of steps, selects the files that a step reads, and computes cache
-//! keys.
+//! The Dockerfile front end: parses a Dockerfile into a plan of build steps, selects the files that each step reads,
+//! and computes the cache keys.
 //!
-//! Must not know how images are stored or steps are run: `skep-builder` carries the plan out.
+//! It must not know how images are stored or steps are run: `skep-builder` carries the plan out.
 //!
 //! ```text
 //!   text (instructions) -> plan (variables, stages, image config) -> step (the values of a plan)

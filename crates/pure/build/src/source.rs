@@ -1,4 +1,4 @@
-//! Places that a build reads files from.
+//! Parses the locations from which a build reads files, such as a git repository, a URL or an image.
 
 use crate::error::{Result, fail};
 

@@ -1,4 +1,4 @@
-//! A plan as values: stages, their steps, and what each step does.
+//! The types of a build plan: stages, their steps, and the action of each step.
 //!
 //! A step's cache key has every field of its [`Action`] that is not marked `serde(skip)`. So a new field is in the key
 //! unless someone decides otherwise.

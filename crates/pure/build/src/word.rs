@@ -1,4 +1,4 @@
-//! Words of an instruction: quotes, escapes and the expansion of variables.
+//! Splits the arguments of a Dockerfile instruction into words, and handles their quotes, escapes and variables.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The language's details as tables, and the parsers under random input.
+//! Table-driven tests of the Dockerfile language, and tests of its parsers with random input.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Checks that the enabled services fit together: what they name exists, and nothing is said twice in two ways.
+//! Checks that the enabled services of a project are consistent: everything that they refer to exists, and two keys for
+//! the same setting do not conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Gives every value of a checked model its final type and spelling, and leaves out those that equal their default.
+//! Converts each value of a checked Compose project to its final type and spelling, and drops the values that equal
+//! their default.
 
 use crate::problem::Problem;
 use crate::reader::Reader;

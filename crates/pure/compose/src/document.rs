@@ -1,4 +1,4 @@
-//! Reads files that are no Compose files with the same decoder and YAML parser.
+//! Lets other crates read text and YAML files that are not Compose files, with the loader's decoder and YAML parser.
 
 use crate::files::MemoryFiles;
 use crate::problem::Problem;

@@ -1,4 +1,4 @@
-//! Parser of env files. Their content is private, so a problem names a line and quotes nothing of it.
+//! The parser for env files. Their content is private, so an error names the line but never quotes it.
 
 use crate::problem::{Position, Problem};
 use crate::reader::{Reader, Text};

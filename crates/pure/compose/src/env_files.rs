@@ -1,4 +1,5 @@
-//! Reads env files: those of a project into its variables, and those of a service into its environment and labels.
+//! Reads env files. A project's `.env` supplies the variables for interpolation, and a service's `env_file` and
+//! `label_file` supply its environment and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Turns short spellings into long ones, so that the next file merges into one form.
+//! Expands Compose's short syntax, such as the port `80:80`, into the long syntax, so that files can be merged in a
+//! single form.
 
 use crate::problem::Problem;
 use crate::reader::{Reader, Size};

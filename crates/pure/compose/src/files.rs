@@ -1,4 +1,5 @@
-//! The loader's view of the outside: files and variables. [`MemoryFiles`] holds both in memory.
+//! The interface through which the loader reads files and environment variables. [`MemoryFiles`] implements it in
+//! memory.
 
 use std::collections::BTreeMap;
 use std::fmt;

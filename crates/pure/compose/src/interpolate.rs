@@ -1,4 +1,5 @@
-//! Puts variables into the values of a document, and then gives texts such as `"true"` the type of their key.
+//! Substitutes variables in the values of a Compose document. It then converts strings such as `"true"` to the type
+//! that their key needs.
 
 use crate::problem::Problem;
 use crate::reader::Reader;

@@ -1,4 +1,5 @@
-//! Reads Compose files as Docker Compose 5 does, and returns the normalised project with the position of every value.
+//! The Compose file loader. It reads the files as Docker Compose 5 does, and returns the normalised project with the
+//! position of every value.
 //!
 //! The crate knows nothing of swarms or of what a key does. Files and variables reach it only through [`Files`].
 //!

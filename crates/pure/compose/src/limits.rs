@@ -1,4 +1,5 @@
-//! Limits of a load. They bound its time, memory and stack for any input.
+//! The limits on a Compose project, such as file size and nesting. They bound the loader's time, memory and stack for
+//! any input.
 
 /// Size of one Compose file or env file.
 pub const FILE_BYTES: u64 = 4 << 20;

@@ -1,4 +1,4 @@
-//! Merges a later file, or a service that extends another, into what is there. `unique.rs` then drops duplicates.
+//! Merges one Compose document over another, for override files and for `extends`. `unique.rs` then drops duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Merges Compose files into one model: a tree in long forms with absolute paths, before names and types are settled.
+//! Merges the Compose files of a project into one tree, the *model*. The model has the long syntax and absolute paths,
+//! but its names and types are not final yet.
 //!
 //! Each document is interpolated, gets what it includes and extends, and is merged into the documents before it. The
 //! result is checked and expanded after every document, as Compose does, so that both refuse the same files.

@@ -1,4 +1,5 @@
-//! Spells out what a model implies: the default network, dependencies, names of resources, and inherited values.
+//! Adds what a Compose project only implies: the default network, implicit dependencies, the names of resources, and
+//! values from the environment.
 
 use crate::convert::convert;
 use crate::model::CONTENT_OF_VARIABLE;

@@ -1,4 +1,4 @@
-//! Paths as text with `/` between their parts. No function here looks at a file.
+//! Path functions that work on text alone, with `/` as the separator. No function here reads the file system.
 
 /// Removes `.`, `..` and repeated slashes, as Go's `path.Clean` does.
 pub fn clean(path: &str) -> String {

@@ -1,4 +1,4 @@
-//! The result of a load.
+//! `Project`, the result of loading Compose files: the tree of values, and the files that were read.
 
 use crate::problem::{Position, Problem};
 use crate::tree::Node;

@@ -1,4 +1,5 @@
-//! State of one load: the files read so far, the warnings, and how much of each limit is used.
+//! The state of the loader while it loads one project: the files read so far, the warnings, and how much of each limit
+//! is used.
 
 use std::sync::Arc;
 

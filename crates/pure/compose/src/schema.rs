@@ -1,5 +1,7 @@
-//! The Compose specification as shapes of values. One table says which keys exist, which spellings each accepts, how
-//! two files' values merge, and which type the result has.
+//! The types that describe the schema of Compose files.
+//!
+//! One table, built from these types, says which keys exist, which syntax each key accepts, how two files' values
+//! merge, and which type the result has.
 
 use crate::tree::{Node, Value};
 

@@ -1,4 +1,5 @@
-//! Small languages inside texts: ports, mounts and command lines. An error is a clause that quotes none of the text.
+//! Parsers for Compose's short syntax of ports, mounts and command lines. Their errors never quote the text, which may
+//! hold a secret.
 
 pub(crate) mod port;
 pub(crate) mod volume;

@@ -1,4 +1,4 @@
-//! Substitutes `$NAME`, `${NAME}` and `${NAME:-default}` with its relatives in one text.
+//! Substitutes variables in one string: `$NAME`, `${NAME}`, `${NAME:-default}` and the similar forms.
 
 use crate::limits;
 

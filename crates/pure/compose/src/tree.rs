@@ -1,4 +1,5 @@
-//! The tree of a project: values that know where they were written and whether a variable was put into them.
+//! The tree of values in a Compose project. Each value records its position in its file, and whether a variable was
+//! substituted into it.
 
 use std::collections::{BTreeMap, btree_map};
 use std::time::Duration;

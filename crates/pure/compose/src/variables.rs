@@ -1,4 +1,5 @@
-//! Variables of a project: the caller's environment, then the env files, then those of an included project.
+//! The variables for interpolation, in their order of precedence: the caller's environment, the project's env files,
+//! and the env files of an included project.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Measures how long it takes to place many tasks on many nodes, from a store with waiting tasks to one in which all
-//! are assigned, without consensus. `cargo xtask bench scheduler` runs it and compares with swarmkit's recorded times.
+//! A benchmark of the scheduler: measures how long it takes to assign many waiting tasks to many nodes, without
+//! consensus.
+//!
+//! `cargo xtask bench scheduler` runs it, and compares the result with swarmkit's recorded times.
 //!
 //! Then a tenth of the nodes goes down, and it measures the decision that replaces their tasks.
 //!

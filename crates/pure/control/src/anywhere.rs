@@ -1,4 +1,5 @@
-//! The leader's part of hosts anywhere (ADR 0039): what hosts learn about each other, and which ones need patience.
+//! The leader's logic for the setting `network.anywhere`, which lets hosts behind NAT join (ADR 0039). It decides what
+//! hosts learn about each other, and which distant hosts get longer timeouts.
 
 #[cfg(test)]
 pub(crate) mod tests;

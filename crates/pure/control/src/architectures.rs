@@ -1,5 +1,7 @@
-//! Builds in a swarm whose nodes have different processors. Nothing is emulated: a node of each architecture builds,
-//! and each node is told only its own image.
+//! Plans image builds for a swarm whose nodes have different CPU architectures.
+//!
+//! Nothing is emulated: one node of each architecture builds, and each node is sent only the image for its own
+//! architecture.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

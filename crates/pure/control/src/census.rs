@@ -1,8 +1,8 @@
-//! The facts about a service's tasks that every feature needs: which slots the service should have, how many of them
-//! run, and how a new task has fared.
+//! Counts a service's tasks: how many slots the service should have, how many of them run, and whether a new task has
+//! succeeded.
 //!
-//! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API keep their own policies, but take
-//! the facts from here. Some facts stand in lower crates, because `access` needs them, too: [`Service::is_current`],
+//! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API all take these facts from here, so
+//! that they agree. Some facts are in lower crates, because `access` needs them too: [`Service::is_current`],
 //! [`View::is_lost`], [`View::is_up`] and [`skep_model::task_end`].
 
 mod attempt;

@@ -1,5 +1,6 @@
-//! Decides which certificates the leader orders and when, and which it removes. Certificates, failures and keys are
-//! resources, so the next leader continues where this one stopped.
+//! Decides which TLS certificates the leader orders for the proxy, when it orders them, and which it removes.
+//!
+//! Certificates, failures and keys are in the store, so the next leader continues where this leader stopped.
 //!
 //! The caller asks [`Keeper::decide`] after every change and at `wake_at`, carries out the orders, stores each
 //! [`outcome`], and reports the end of the orders to [`Keeper::finished`]. It also makes the inquiries,

@@ -1,4 +1,5 @@
-//! Input of a decision besides the View, and its result.
+//! The context of one decision of the leader (the time and a source of ids), and the decision's result (changes and
+//! timers).
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Objects that may need a decision. Marks only save work: a reconciler reads the View, never an event, so marking
-//! everything is always correct.
+//! The dirty set: the objects that the leader has to reconcile again. The marks only save work. A reconciler reads the
+//! current state and never an event, so marking everything is always correct.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Network diagnosis for `skep doctor`.
 //!
-//! Decides which packets the hosts of a swarm have to exchange, what is wrong where they don't arrive, and what to do
-//! about it. Sends none itself.
+//! It decides which packets the hosts of a swarm have to exchange, what is wrong where they don't arrive, and what to
+//! do about it. It sends no packets itself.
 
 mod paths;
 pub mod routine;

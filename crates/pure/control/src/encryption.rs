@@ -1,5 +1,5 @@
-//! Decides when the setting `network.encryption` applies. Hosts know nothing of it: they are told of encrypted
-//! networks.
+//! Decides when the setting `network.encryption` takes effect. Hosts never see the setting itself: the leader marks
+//! each overlay in their assignments as encrypted.
 
 use skep_model::assignment::AssignmentSet;
 use skep_model::encryption::{OverlayEncryption, PUBLIC, is_public};

@@ -1,4 +1,4 @@
-//! Keeps a bug that concerns one object from stopping the decisions about all others.
+//! Panic isolation for the leader: a bug that one object triggers must not stop the decisions about all other objects.
 //!
 //! A decision names each [`Part`] that it works on. If it panics, it is made again from the start without that part, so
 //! nothing half planned is written. The cost is one more decision for each bad part, and none otherwise.

@@ -1,4 +1,4 @@
-//! Decides when the leader looks at the branches that stacks follow, and which commits it tries (ADR 0034).
+//! Decides when the leader polls the git branches that stacks follow, and which commits it tries to deploy (ADR 0034).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Holds tasks back that would start on the wrong data: in a recovery, a rehearsal, or a rollback with data.
+//! Keeps tasks from being scheduled while they would start on the wrong data: during a disaster recovery, the rehearsal
+//! of a recovery, or a rollback that restores data.
 
 use skep_model::STACK_LABEL;
 use skep_model::backup::{BackupRun, LOADER_LABEL, Stage};

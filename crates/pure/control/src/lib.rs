@@ -1,4 +1,5 @@
-//! The leader's decisions, derived from a View alone.
+//! The swarm's control plane: the orchestrator, allocator, scheduler and dispatcher that run on the leader. They are
+//! pure functions of a `View`, which is a snapshot of the replicated state.
 //!
 //! ```text
 //!   events --mark--> Dirty --+
@@ -6,10 +7,10 @@
 //!   Ctx { now, ids } --------+
 //! ```
 //!
-//! Decides which tasks exist, their addresses, ports and nodes, what each node is sent ([`dispatch`]), and what a user
-//! is told about a service that differs from its spec ([`explain()`]). Must not know how changes are agreed on, what a
-//! socket is, or what happened before: a new leader that calls [`tick()`] with everything marked continues exactly
-//! where the last one stopped.
+//! It decides which tasks exist, their addresses, ports and nodes, what each node is sent ([`dispatch`]), and what a
+//! user is told about a service that differs from its spec ([`explain()`]). It must not know how changes are agreed on,
+//! what a socket is, or what happened before: a new leader that calls [`tick()`] with everything marked continues
+//! exactly where the last one stopped.
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
 //! [`volumes`] (data), [`stacks`] (deploys), [`automation`] (load and images).

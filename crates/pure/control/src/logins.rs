@@ -1,7 +1,8 @@
-//! Chooses the logins with which an image is pulled, at the moment of the pull.
+//! Chooses the registry logins for an image at the moment when a node pulls it.
 //!
-//! A task has the login with which its service was written. That may have expired since, or a rollback may have
-//! brought it back. So a node asks a manager before each pull, and learns only what opens the images that it needs.
+//! A task carries the login with which its service was written. That login may have expired since, or a rollback may
+//! have brought an old login back. So a node asks a manager before each pull, and gets only the logins for the images
+//! that it needs.
 
 use skep_access::{stack_of_service, stored_login};
 use skep_model::NodeId;

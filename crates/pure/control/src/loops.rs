@@ -1,5 +1,7 @@
-//! The health of a manager's background loop: when it is tried again, and when it is a problem. The driver in `node`
-//! records what happens, and the metrics and alerts read it.
+//! Tracks the health of a manager's background loop: the backoff after an error or panic, and when failures deserve an
+//! alert.
+//!
+//! The loop driver in `node` records the events, and the metrics and alerts read the result.
 
 use std::time::Duration;
 

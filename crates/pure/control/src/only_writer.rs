@@ -1,4 +1,5 @@
-//! Finds the tasks that are the only writer of their storage, and so must not be replaced in haste (ADR 0022).
+//! Finds the tasks that are the only writer of their storage. Such a task must not be replaced while it may still run
+//! (ADR 0022).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! Collects the changes of one decision. Each is applied to a scratch copy of the store at once, so that later steps
-//! see the effects of earlier ones. A task that is created, allocated and assigned in one decision is one change in the
-//! log.
+//! `Plan`, which collects the changes of one decision of the leader.
+//!
+//! Each change is applied to a scratch copy of the store at once, so that later steps see the effects of earlier steps.
+//! A task that is created, allocated and assigned in one decision becomes a single change in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

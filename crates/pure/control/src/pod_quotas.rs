@@ -1,5 +1,5 @@
-//! Keeps the pods that the leader adds by itself within the ResourceQuotas of their namespace. The Kubernetes API
-//! checks those that a client asks for.
+//! Applies a namespace's `ResourceQuotas` to the pods that the leader adds by itself, as for autoscalers and
+//! `CronJobs`. The Kubernetes API checks the pods that a client asks for.
 
 use skep_model::service::{Mode, Service};
 use skep_model::task::TaskSpec;

@@ -1,4 +1,5 @@
-//! Turns the state of a backup into that of a new swarm, before its first manager starts (ADR 0043).
+//! Disaster recovery: turns the swarm state from a backup into the state of a new swarm, before the first manager
+//! starts (ADR 0043).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,6 +1,9 @@
-//! Reconcilers of resources. They run when any resource has changed, at the time that they ask for with
-//! [`Plan::wake`], and with every full check. None removes a resource that it has changed in the same decision, because
-//! a removal is guarded by the version that the log gave it.
+//! The reconcilers for resources, which are skep's own kinds of objects in the store. One example removes the records
+//! of expired sessions.
+//!
+//! They run when any resource has changed, at the time that they ask for with [`Plan::wake`], and with every full
+//! check. A reconciler never removes a resource that it has changed in the same decision, because a removal must name
+//! the version that the log has given to the resource.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides which nodes an image or a build step is taken from (ADR 0019).
+//! Decides from which other nodes a host fetches an image or a cached build step (ADR 0019).
 
 use skep_model::node::{BUILDER_LABEL, Node, Role};
 use skep_model::reference::Reference;

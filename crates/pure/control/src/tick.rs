@@ -1,5 +1,5 @@
-//! One decision of the leader. It covers everything that a change causes, so that a new service's tasks are created,
-//! given addresses and assigned in one log entry.
+//! `tick`, one pass of the leader's reconciliation. A pass covers everything that a change causes, so that a new
+//! service's tasks are created, given addresses and assigned in one log entry.
 
 use std::rc::Rc;
 

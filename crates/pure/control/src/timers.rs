@@ -1,5 +1,7 @@
-//! The times at which the leader has to decide again although nothing has changed. Each names its subject, so that a
-//! restart delay or a schedule costs a decision about one service, and not about the swarm.
+//! The leader's timers: the times at which it has to decide again although nothing has changed.
+//!
+//! Each timer names its subject, so that a restart delay or a schedule causes a decision about one service, and not
+//! about the whole swarm.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Service accounts. Every namespace has one named `default`.
+//! Kubernetes `ServiceAccounts`. Every namespace has a `ServiceAccount` named `default`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,5 @@
-//! PodDisruptionBudgets. Their status is counted from the tasks whenever it is read, so it is never out of date.
+//! The kind `PodDisruptionBudget`. A budget's status is computed from the tasks whenever it is read, so it is never out
+//! of date.
 
 use std::collections::BTreeMap;
 

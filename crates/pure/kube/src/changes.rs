@@ -1,4 +1,5 @@
-//! A manager's bounded log of recent changes, from which watches and the versions of objects come (ADR 0041).
+//! The change log behind Kubernetes watches and `resourceVersion`. Each manager keeps a bounded log of the recent
+//! changes (ADR 0041).
 //!
 //! ```text
 //!   entry of the Raft log --> step: both Views and the store's events

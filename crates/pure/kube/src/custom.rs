@@ -1,4 +1,4 @@
-//! Finds kinds, also those that the stored CustomResourceDefinitions add.
+//! Looks up a kind of object by its name, among the built-in kinds and the kinds that `CustomResourceDefinitions` add.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

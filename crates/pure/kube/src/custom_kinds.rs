@@ -1,4 +1,5 @@
-//! CustomResourceDefinitions and their objects. skep checks and stores them, and an operator gives them their meaning.
+//! `CustomResourceDefinitions` and their objects. skep only validates and stores them. A Kubernetes operator that the
+//! user runs acts on them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Converts between objects and the store's documents. These objects have no status, and are packed.
+//! Converts between Kubernetes objects and documents, the form in which the store keeps them. An object in this form is
+//! packed, and has no status.
 
 use serde_json::Value;
 use skep_model::kubernetes::{Document, ObjectName};

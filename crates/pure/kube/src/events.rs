@@ -1,5 +1,5 @@
-//! Events. skep's own are computed from the present state, so they cost no writes and end with their cause. Those that
-//! clients post are stored for an hour.
+//! Kubernetes Events. skep's own Events are computed from the present state, so they cost no writes and disappear with
+//! their cause. Events that clients post are stored for an hour.
 
 mod objects;
 mod pods;

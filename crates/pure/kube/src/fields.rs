@@ -1,4 +1,5 @@
-//! The tables that say what skep does with each field, and the check of an object against them.
+//! The field tables, which say for each field of a Kubernetes object whether skep supports, ignores or refuses it. This
+//! module also checks an object against these tables.
 
 use serde_json::Value;
 use skep_kubeapi::Cause;

@@ -1,4 +1,5 @@
-//! Reads objects that have passed the schema, where a missing field means its type's empty value.
+//! Helpers that read fields from the JSON of a Kubernetes object. The object has passed the schema check, so a missing
+//! field reads as the empty value of its type.
 
 use serde_json::Value;
 use skep_model::Labels;

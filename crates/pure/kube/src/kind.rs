@@ -1,4 +1,5 @@
-//! The interface between the API's verbs and the rules of one kind of object.
+//! `Kind`, the trait that each kind of Kubernetes object implements, and through which the API's verbs read and write
+//! it.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,5 +1,8 @@
-//! Translates between Kubernetes' objects and the swarm's state (ADR 0041). Must not know HTTP types, or how tasks are
-//! made and placed.
+//! The Kubernetes compatibility layer: compiles Kubernetes objects to swarm services, and shows the swarm's state as
+//! Kubernetes objects (ADR 0041).
+//!
+//! With it, kubectl and Helm work against a swarm. The crate must not know HTTP types, or how tasks are created and
+//! placed. "The door" in the diagram is the admission control of the crate `access`.
 //!
 //! ```text
 //!   View, Request --verbs::decide--> Intent { documents, services, typed resources } --> the door

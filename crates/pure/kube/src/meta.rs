@@ -1,4 +1,4 @@
-//! The metadata of objects: times, ages, uids and versions.
+//! Helpers for the `metadata` of Kubernetes objects: timestamps, ages, uids and resource versions.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The names under which services and tasks show in the other API, and the way back.
+//! Maps names between the two APIs: a Kubernetes workload to its Docker service, a task to its pod, and back.
 
 use std::sync::Arc;
 

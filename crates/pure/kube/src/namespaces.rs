@@ -1,4 +1,4 @@
-//! Namespaces. Three always exist, and each of Docker's stacks has one.
+//! Kubernetes Namespaces. Three namespaces always exist, and each Docker stack appears as a namespace too.
 
 use std::collections::BTreeSet;
 

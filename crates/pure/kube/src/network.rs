@@ -1,4 +1,5 @@
-//! Services, their endpoints, and network policies. `skep_control::pod_network` resolves them for the hosts.
+//! The networking kinds of Kubernetes: Services, their endpoints, and `NetworkPolicies`. `skep_control::pod_network`
+//! resolves them to addresses for the hosts.
 
 mod allocation;
 mod endpoints;

@@ -1,4 +1,5 @@
-//! The swarm's nodes as Nodes: a cordon is the availability `pause`, and the labels are those of `docker node`.
+//! Shows the swarm's nodes as Kubernetes Nodes. Cordoning a Node sets Docker's availability `pause`, and a Node has the
+//! same labels as in `docker node`.
 
 mod leases;
 pub(crate) mod show;

@@ -1,4 +1,4 @@
-//! PodTemplates and RuntimeClasses. Both are only stored, for programs that make pods from them.
+//! The kinds `PodTemplate` and `RuntimeClass`. skep only stores them, for programs that make pods from them.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

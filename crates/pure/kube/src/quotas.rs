@@ -1,4 +1,5 @@
-//! LimitRanges and ResourceQuotas. Both are checked when a workload is written, since its pods are not written.
+//! `LimitRanges` and `ResourceQuotas`. Both are checked when a workload is written, because skep creates the workload's
+//! pods without a further write through the API.
 
 mod limit_ranges;
 mod pod_specs;

@@ -1,4 +1,4 @@
-//! Compiles roles and their bindings. `skep_access::kubernetes` decides by them.
+//! Compiles Kubernetes' RBAC roles and role bindings. `skep_access::kubernetes` uses the result to authorize requests.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The list of all kinds that skep carries out.
+//! The registry of all Kubernetes kinds that skep implements.
 
 use crate::kind::Kind;
 

@@ -1,4 +1,5 @@
-//! Ingress, the Gateway API and the kinds of Istio, Traefik and cert-manager, compiled for the swarm's one proxy.
+//! HTTP and TCP routing for Kubernetes: compiles Ingress, the Gateway API and the kinds of Istio, Traefik and
+//! cert-manager to the configuration of skep's built-in proxy.
 
 mod admission;
 mod annotations;

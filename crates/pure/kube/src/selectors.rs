@@ -1,4 +1,4 @@
-//! Converts selectors of labels from JSON and to text.
+//! Parses Kubernetes label selectors from JSON, and prints them in the form of `kubectl get -l`.
 
 use serde_json::Value;
 use skep_model::selector::{LabelRequirement, LabelTest, Selector};

@@ -1,4 +1,5 @@
-//! Leaves to admins the objects on which the TLS of all namespaces and stacks depends.
+//! Lets only admins change the objects on which the TLS of all namespaces and stacks depends, such as a Secret that
+//! serves all routes.
 
 use std::collections::BTreeSet;
 

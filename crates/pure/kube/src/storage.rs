@@ -1,4 +1,5 @@
-//! Claims, PersistentVolumes and StorageClasses, on skep's volumes with a home (ADR 0027).
+//! Kubernetes storage: `PersistentVolumeClaims`, `PersistentVolumes` and `StorageClasses`, implemented with skep's
+//! volumes (ADR 0027).
 //!
 //! A pod's template names only the claim (`mounts`). The claim is compiled to a `VolumeClaim` (`claims`, `binding`),
 //! which the leader reads when it places the pod.

@@ -1,4 +1,5 @@
-//! A swarm in memory for tests: the real verbs, door, store and leader, with hosts that do what they are told.
+//! An in-memory swarm for tests. Request handling, admission, the store and the leader are real, and the fake hosts do
+//! whatever they are told.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests of what all kinds share.
+//! Tests of the behaviour that all Kubernetes kinds share, and helpers that build objects for them.
 
 mod corpus;
 mod cron_jobs;

@@ -1,4 +1,5 @@
-//! Decides a request that writes: the object that results, and the intent that stores it.
+//! Handles the Kubernetes verbs that write, such as create, patch and delete. It computes the resulting object, and the
+//! write (the intent) that admission then checks and stores.
 
 mod body;
 mod compile;

@@ -1,4 +1,5 @@
-//! Collects all that one request changes, so that it becomes one batch.
+//! The pending write of one Kubernetes request. It collects everything that the request changes, so that all of it is
+//! committed in one batch.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! The part of a status that clients write. That is all of a custom object's, and of others what skep does not compute.
+//! Stores the part of an object's status that clients write. For a custom object this is the whole status. For a
+//! built-in kind it is whatever skep does not compute.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! The kinds that the API serves. A new one also needs its line in `scripts/kubernetes/schema.py`.
+//! The catalog of the kinds that the API serves. A new kind also needs a line in `scripts/kubernetes/schema.py`.
 
 mod custom;
 

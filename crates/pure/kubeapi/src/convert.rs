@@ -1,4 +1,5 @@
-//! Converts between the version in which a kind is stored and its others. Autoscalers and events differ in fields.
+//! Converts an object between its stored API version and the kind's other versions. Autoscalers and Events have
+//! different fields in different versions.
 
 use serde_json::{Value, json};
 

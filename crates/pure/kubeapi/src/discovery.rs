@@ -1,4 +1,5 @@
-//! The documents from which clients learn what the server has.
+//! API discovery: the documents from which clients such as kubectl learn which groups, versions and kinds the server
+//! has.
 
 mod custom_schemas;
 mod openapi;

@@ -1,6 +1,8 @@
-//! The rules of the Kubernetes API: its kinds, encodings, defaults, checks and patches.
+//! The generic rules of a Kubernetes API server: the kinds and their schemas, decoding, defaults, validation and
+//! patches.
 //!
-//! Objects are JSON values, described by one generated table ([`schema`]). Nothing here knows skep's model.
+//! Objects are JSON values, described by one generated table ([`schema`]). Nothing here knows skep's model: the crate
+//! `kube` gives the objects their meaning in a swarm.
 
 pub mod catalog;
 pub mod convert;

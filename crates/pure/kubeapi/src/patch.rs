@@ -1,4 +1,4 @@
-//! The patches of a PATCH request. Server-side apply is in [`crate::managed`].
+//! Applies the patch in a PATCH request, according to its type. Server-side apply is in [`crate::managed`].
 
 mod operations;
 mod order;

@@ -1,4 +1,4 @@
-//! Amounts such as `100m`, `1.5Gi` and `2e3`.
+//! Parses and normalizes Kubernetes quantities, such as `100m`, `1.5Gi` and `2e3`.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! An error as Kubernetes' clients expect it.
+//! Kubernetes' `Status` object, the form in which its clients expect an error.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Tests of the way from a body to a checked object.
+//! Tests of how a request body is decoded, given its defaults and validated.
 
 mod bodies;
 mod documents;

@@ -1,4 +1,4 @@
-//! Kubernetes' own rules for objects that have passed the schema and have their defaults.
+//! Validates objects by Kubernetes' own rules, after they have passed the schema check and have got their defaults.
 
 mod containers;
 mod data;

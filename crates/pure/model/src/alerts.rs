@@ -1,4 +1,5 @@
-//! Alerts as the replicated state keeps them. The crate `monitor` decides which there are.
+//! The stored state of alerts: which alerts each channel has been sent, and silences. The crate `monitor` decides which
+//! alerts exist.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Hosts anywhere (ADR 0039): with the setting `network.anywhere`, all traffic between hosts takes the tunnel, which
-//! finds a path to each peer.
+//! Types for the setting `network.anywhere`, which lets hosts behind NAT join a swarm (ADR 0039). All traffic between
+//! hosts then goes through a tunnel, which finds a path to each peer.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Certificates that the swarm gets for its proxy, and the keys and challenges that this takes. Certificates that users
-//! bring are secrets: see [`crate::proxy::Purpose`].
+//! The TLS certificates that the swarm orders for its proxy, with the keys and ACME challenges that this needs.
+//! Certificates that users supply are secrets instead: see [`crate::proxy::Purpose`].
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,7 @@
-//! cert-manager's Certificates and issuers, as the leader reads them. Each resource is named like its document, and a
-//! Secret by its data set, as in `secrets/shop/tls`.
+//! The compiled form of cert-manager's Certificates and issuers, which the leader reads.
+//!
+//! Each resource has the name of its Kubernetes object. A Secret is named by kind, namespace and name, as in
+//! `secrets/shop/tls`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The last result of a task's health check, for as long as that fails.
+//! The last result of a task's failing health check, as its node reports it.
 
 use std::time::Duration;
 

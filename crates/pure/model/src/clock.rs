@@ -1,4 +1,4 @@
-//! The rules for times that a wrong clock may have written, or is reading now.
+//! Rules for handling timestamps when a host's clock is wrong, or has been wrong.
 //!
 //! No host knows whether its clock is right, and many have no time service. Two things can be known:
 //!

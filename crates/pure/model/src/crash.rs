@@ -1,4 +1,5 @@
-//! Crashes of skep's own processes: the daemon, the supervisor and the companions.
+//! Records of crashes of skep's own processes: the daemon, the container supervisor, and companion processes such as
+//! `skep-proxy`.
 
 use std::fmt;
 

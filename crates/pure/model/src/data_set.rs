@@ -1,4 +1,4 @@
-//! The entries of a ConfigMap or a Secret.
+//! `DataSet`, the keys and values of a Kubernetes `ConfigMap` or Secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

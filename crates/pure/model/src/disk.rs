@@ -1,4 +1,5 @@
-//! Free space on a host's disk: the marks at which the host acts, and how a node reports that it is nearly full.
+//! Free space on a host's disk: the thresholds at which the host acts, and how a node reports that its disk is nearly
+//! full.
 
 use std::fmt;
 

@@ -1,5 +1,8 @@
-//! Generic resources: what a node has beside CPU and memory (`--node-generic-resource GPU=UUID1`, `SSD=3`), what a
-//! service reserves of it, and what a task got of it. A kind is either a set of named pieces or a number.
+//! Generic resources, such as GPUs: what a node has besides CPU and memory (`--node-generic-resource GPU=UUID1`,
+//! `SSD=3`).
+//!
+//! The types say what a node offers, what a service reserves, and what a task was given. Each kind of resource is
+//! either a set of named items or a number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The leader's orders about the images of stacks, and each host's report (ADR 0033). Both are states, which may be
-//! sent any number of times.
+//! The leader's orders to fetch the images of stacks, and each host's report of the images that it has (ADR 0033). Both
+//! describe a state and not an event, so they may be sent any number of times.
 //!
 //! An image is named as in a container's spec, or by its id alone if it holds shipped files.
 

@@ -1,4 +1,5 @@
-//! The devices and addresses that a host reports, so that a task which names one is placed there.
+//! The devices and IP addresses that a host reports. The scheduler uses them to place a task that asks for a certain
+//! device or address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Objects of the Kubernetes API, as the store keeps them (ADR 0041).
+//! Kubernetes objects in their stored form, which is called a *document* (ADR 0041).
 //!
 //! Only the crate `kube` reads a document's JSON. The leader and the agents read what it was compiled to: services, and
 //! the typed resources of the modules below, which the document owns.

@@ -1,7 +1,8 @@
-//! Data types that all other crates share: ids, specs, objects, states, limits, validation.
+//! The data model that all other crates share: ids, specs, objects such as services and tasks, their states and limits,
+//! and validation.
 //!
-//! Decides what a value *is* and whether it is well formed. Must not know where values are stored, sent or shown. Has
-//! no clock, file, socket, random numbers or environment: time, ids and random bits come in as arguments.
+//! It decides what a value *is* and whether it is well formed. It must not know where values are stored, sent or shown.
+//! It has no clock, file, socket, random numbers or environment: time, ids and random bits come in as arguments.
 //!
 //! Read first: [`task`] (the task states that everything else serves), [`service`], then [`assignment`] (what a manager
 //! sends to a worker) and [`plan`] (the kernel state that a worker makes from it).

@@ -1,4 +1,4 @@
-//! The life of one container in a pod: when it starts, how it is probed, and its hooks.
+//! The lifecycle settings of one container in a pod: what it waits for before it starts, its probes and its hooks.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

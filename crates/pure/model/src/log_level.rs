@@ -1,5 +1,7 @@
-//! Tells from its words whether a line of a program's log reports an error. Programs share no format, but they share
-//! these words. A wrong guess does little harm, because counts are compared only with the same program's past.
+//! Guesses from its words whether a log line reports an error.
+//!
+//! Programs share no log format, but they use the same words. A wrong guess does little harm, because a program's error
+//! count is compared only with its own earlier counts.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {

@@ -1,4 +1,4 @@
-//! Names of objects: which ones are valid, and random ones for containers (an adjective and a bee-keeper's noun).
+//! Validates the names of objects, and generates random names for containers from an adjective and a bee-keeping noun.
 
 use crate::error::{Invalid, invalid};
 

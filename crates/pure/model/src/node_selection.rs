@@ -1,4 +1,5 @@
-//! Nodes as pods see them: their names, labels and taints, and whether a pod's rules allow them.
+//! Kubernetes' view of a node for scheduling: its name, labels and taints, and whether a pod's selectors and
+//! tolerations allow it.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Recognizes the other proxies that read routes from labels or variables.
+//! Recognizes containers that run another reverse proxy which reads its routes from labels or environment variables,
+//! such as Traefik.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtherProxy {

@@ -1,5 +1,5 @@
-//! Says whether two tasks of a slot may run at once, and why not. A deploy's default order, canaries and rebalancing
-//! go by this.
+//! Decides whether a slot's new task may run at the same time as its old task, and gives the reason if not. Canaries,
+//! rebalancing and a deploy's default update order depend on this.
 
 use crate::network::HOST;
 use crate::service::{PublishMode, ServiceSpec};

@@ -1,4 +1,5 @@
-//! The plan of a host's data plane: the wanted kernel state as a value. `agent::dataplane` builds it, `net` applies it.
+//! The plan of a host's data plane: a value that describes the wanted overlays, load balancers and published ports in
+//! the kernel. `agent::dataplane` builds the plan, and `net` applies it.
 //!
 //! Applying a plan is idempotent. Objects on the host that have our name prefix and are not in the plan are removed.
 

@@ -1,4 +1,5 @@
-//! The settings of a Kubernetes pod that its host resolves: variables and files by reference, and the pod's folders.
+//! The settings of a Kubernetes pod that are resolved on its host: variables and files that refer to `ConfigMaps` or
+//! Secrets, and the pod's own volumes.
 //!
 //! A reference has no namespace, so it cannot lead out of the pod's own.
 

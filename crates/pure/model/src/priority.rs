@@ -1,4 +1,5 @@
-//! The low priority of builds, backups and previews. They get the processor and the memory that production leaves.
+//! The low CPU, disk and out-of-memory priorities of builds, backups and previews. They get only the processor time and
+//! memory that production leaves.
 
 /// A tenth of a container's usual weight. With less, a busy loop in production would hold up the build that mends it.
 pub const LOW_CPU_SHARES: i64 = 100;

@@ -1,5 +1,7 @@
-//! What the leader tells the hosts' proxies, and what `skep proxy` shows. The crate `routes` gives labels their
-//! meaning.
+//! The types that the leader, the hosts and the CLI share for the built-in reverse proxy.
+//!
+//! They describe what the leader sends to the hosts' proxies, and what `skep proxy` shows. The crate `routes` gives
+//! labels their meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! A registry's login that the swarm keeps, so that no deploy has to send it.
+//! A registry login that the swarm stores, so that deploys need not send it.
 
 use serde::{Deserialize, Serialize};
 

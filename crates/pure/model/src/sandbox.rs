@@ -1,4 +1,4 @@
-//! A container's sandbox: the engine's request, and the result from the network side.
+//! The messages that request a container's sandbox, which is its network namespace, and that describe the result.
 //!
 //! The engine knows containers and no networks; `net` knows namespaces and no containers. The node passes these values
 //! between them.

@@ -1,4 +1,7 @@
-//! Kubernetes' rules for the placement of pods. They are checked when a pod is placed, and not while it runs.
+//! Kubernetes' placement rules, such as node affinity, taints and tolerations.
+//!
+//! They are checked when a pod is placed, and not while it runs. The exception is a `NoExecute` taint, which also stops
+//! running pods.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Compares the shipped files of a writable mount, its *seed*, with the volume that tasks write to (ADR 0033).
+//! Compares the project files that a deploy copies into a writable volume (the *seed*) with the files in that volume
+//! (ADR 0033).
 //!
 //! It is a three-way comparison of the seed, the record of the last seeding, and the volume's files. A deploy uses it
 //! to refuse what would cost data, and the node to decide each step, so both see the same. All paths begin at the

@@ -1,4 +1,4 @@
-//! A service: what a user wants to run, and how.
+//! The swarm service: its spec, which says what a user wants to run, and the state that the leader keeps about it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Files and folders that travel with a stack to the nodes of its tasks (ADR 0033).
+//! Shipped files: the files and folders beside a Compose file that a deploy sends to the nodes of the stack's tasks
+//! (ADR 0033).
 //!
 //! A [`FileTree`] is encoded as an archive, which is kept in a config or, if it is too large for one, in an image. A
 //! container's spec names the archive in a [`Shipped`].

@@ -1,4 +1,4 @@
-//! Snapshots: the backups in a repository.
+//! The description of a snapshot, which is one backup of a volume in its repository.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The label that limits how long a task runs on a host that is cut off.
+//! The label `skep.stop-after`, which limits how long a task keeps running on a host that is cut off from the managers.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The storage that a task writes to, as far as its spec shows it, and the label that delays its failover.
+//! Finds from a task's spec the storage that the task writes to. It also reads the label that delays the failover of
+//! such a task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

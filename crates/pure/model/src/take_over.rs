@@ -1,4 +1,4 @@
-//! The switch of published ports from another proxy to the built-in one (ADR 0036), and the bodies of its requests.
+//! The stages and request bodies for switching published ports from another proxy to skep's built-in proxy (ADR 0036).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Whether the end of a task is a failure. The exit code 0 is one if the service is meant to run for ever.
+//! Decides whether a task's end counts as a failure. Even the exit code 0 is a failure if the service is meant to run
+//! for ever.
 
 use crate::proxy::HTTP_LABEL;
 use crate::service::{Service, ServiceSpec};

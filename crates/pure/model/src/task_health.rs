@@ -1,4 +1,5 @@
-//! The consequences of a health check that fails, or has not passed yet.
+//! Decides what a failing or pending health check means for a task: whether it keeps running, whether other tasks reach
+//! it, and which error is shown.
 
 use crate::check::CheckFailure;
 use crate::task::{Task, TaskState, TaskStatus};

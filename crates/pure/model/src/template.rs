@@ -1,5 +1,5 @@
-//! Go templates: fields, strings, numbers, pipelines, parentheses, `if`, comments, trimming, and Go's basic functions.
-//! Other features give an error that names them.
+//! An interpreter for a subset of Go templates: fields, strings, numbers, pipelines, parentheses, `if`, comments,
+//! trimming, and Go's basic functions. Any other feature gives an error that names it.
 //!
 //! A [`Scope`] supplies the fields and more functions: [`Context`] for services, and a JSON value for `--format`.
 

@@ -1,4 +1,5 @@
-//! Users' text: makes it safe to show, and reads booleans in it. Also a few phrases that several crates print.
+//! Helpers for text from users: makes it safe to print on a terminal, parses booleans, and suggests a name for a typo.
+//! It also has a few phrases that several crates print.
 
 /// Parses a boolean as Go's `strconv.ParseBool` does, which Docker uses for flags, options and filters.
 pub fn parse_go_bool(text: &str) -> Option<bool> {

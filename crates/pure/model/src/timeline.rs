@@ -1,4 +1,4 @@
-//! The swarm's timeline and the search in its logs, as the API has them (ADR 0045).
+//! The API types for the swarm's timeline of events, and for searching the tasks' logs (ADR 0045).
 
 use std::time::Duration;
 

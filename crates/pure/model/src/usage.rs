@@ -1,4 +1,4 @@
-//! The resources that nodes and tasks use, and the requests that routes get.
+//! Usage metrics: the resources that nodes and tasks use, and the numbers of requests that routes get.
 
 use std::collections::BTreeMap;
 

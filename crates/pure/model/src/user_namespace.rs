@@ -1,4 +1,4 @@
-//! The settings that a container can have in a user namespace of its own (ADR 0046).
+//! Checks which settings a container may have when it runs in its own user namespace (ADR 0046).
 
 use crate::error::{Invalid, invalid};
 

@@ -1,4 +1,5 @@
-//! The verdict on a service from its visitors' side, and the facts that hosts supply for it (ADR 0044).
+//! The types of the site checks, by which the leader judges whether a service serves its visitors: the questions to
+//! hosts, their answers, and the verdict (ADR 0044).
 
 use std::collections::{BTreeMap, BTreeSet};
 

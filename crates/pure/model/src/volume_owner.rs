@@ -1,5 +1,7 @@
-//! Ownership of volumes. Only the node that has a volume knows its labels, driver and options, so these checks run
-//! there, or on a manager with that node's answer.
+//! Checks which stack owns a volume, before an operator's task may mount it.
+//!
+//! Only the node that has the volume knows its labels, driver and options, so the checks run on that node, or on a
+//! manager with that node's answer.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Services that Kubernetes objects are compiled to: the rules that Docker's specs lack, and their state.
+//! The extra settings and state of a service that was compiled from a Kubernetes workload, such as the limits and
+//! progress of its rollout. Docker's service spec has no place for them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The reference pages of labels and settings say what the code's tables say, and the table of labels is complete.
+//! Tests that the reference pages of labels and settings match the tables in the code, and that the table of labels is
+//! complete.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Decides which problems are alerts.
+//! Finds the swarm's problems, and decides which of them are alerts. A problem becomes an alert when it has lasted for
+//! a delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The automation of services, for commands and the dashboard.
+//! Describes the automation of services, such as schedules and autoscaling, for commands and the dashboard.
 
 use skep_control::automation as control;
 use skep_model::Timestamp;

@@ -1,4 +1,5 @@
-//! Lists secrets and configs by the name that their versions share. Shipped files are left out.
+//! Lists secrets and configs, with one row for all versions of a name. The configs that hold a stack's shipped files
+//! are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

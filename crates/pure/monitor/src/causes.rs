@@ -1,10 +1,11 @@
-//! Looks for the cause of a service's trouble outside the service, for `explain` and the alerts.
+//! Root cause analysis for `explain` and the alerts: looks for the cause of a service's trouble along this chain of
+//! dependencies.
 //!
 //! ```text
 //!   domain -> the proxy's ports -> service -> the services that it uses -> their tasks, volumes and hosts
 //! ```
 //!
-//! It reports every abnormal signal and open alert on this graph, the deepest first.
+//! It reports every abnormal signal and open alert along this chain, beginning with the deepest cause.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

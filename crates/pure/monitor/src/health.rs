@@ -1,4 +1,4 @@
-//! Decides the state that lists show for a service. It is good only if the service runs as it was last asked to.
+//! Decides the state that lists show for a service. The state is good only if the service runs as the user last asked.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Usage in bounded memory: for each series the last hour in steps of 30 seconds, the last day in steps of 5 minutes,
-//! and the last 30 days in steps of an hour. Times are seconds since 1970.
+//! An in-memory time series store for usage metrics, with a bounded size.
+//!
+//! Each series has the last hour in steps of 30 seconds, the last day in steps of 5 minutes, and the last 30 days in
+//! steps of an hour. Times are seconds since 1970.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};

@@ -1,4 +1,5 @@
-//! Takes back good news while the swarm has no leader. Nobody checks sites or records the end of tasks then.
+//! Stops status output from showing healthy states while the swarm has no leader. Without a leader nobody checks sites
+//! or records the end of tasks, so such states may be out of date.
 
 use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::overview::{Health, Overview, Tone, VolumeRow};

@@ -1,5 +1,8 @@
-//! Decides what operators see of a swarm: its overview, its stacks, volumes and backups, usage, alerts and timeline.
-//! Must not know how samples are taken or how alerts are sent.
+//! The logic of monitoring: computes what users see of a swarm, such as its overview, the state of its stacks, volumes
+//! and backups, usage, alerts and the timeline.
+//!
+//! The crate does no I/O. It must not know how samples are taken or how alerts are sent, which the crate `observer`
+//! does.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`signals`], [`alerts`] and [`notices`].
 

@@ -1,4 +1,5 @@
-//! Decisions of host maintenance: what remains of a drain, and when and in which order hosts are upgraded.
+//! The decisions of host maintenance: what a node's drain still waits for, and when and in which order hosts are
+//! upgraded.
 
 pub mod drain;
 #[cfg(test)]

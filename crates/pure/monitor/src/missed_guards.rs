@@ -1,4 +1,5 @@
-//! Lists the running services whose guards leave a site open. New ones are refused, but older releases took them.
+//! Lists the running services whose password, allow-list or forward-auth leaves a site open. Such a service is refused
+//! today, but older releases accepted it.
 
 use skep_control::routing::Routing;
 use skep_model::alerts::Problems;

@@ -1,4 +1,4 @@
-//! Summarizes the swarm's state in rows.
+//! Builds the overview that the dashboard and `skep top` show: rows for the swarm's nodes, services, tasks and so on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

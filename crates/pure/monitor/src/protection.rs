@@ -1,4 +1,4 @@
-//! Lists all data of the swarm with what a loss of all hosts would cost now.
+//! Lists all data in the swarm with its backup protection, which shows what would be lost if all hosts died now.
 
 use skep_access::{data_without_home, why_not_loadable};
 use skep_model::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};

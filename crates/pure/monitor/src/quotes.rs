@@ -1,5 +1,5 @@
-//! Chooses the lines of logs that `explain` quotes. A program often says there what no measurement can, such as that
-//! its password is wrong.
+//! Chooses the log lines that `explain` quotes. A log often says what no measurement can show, such as that a password
+//! is wrong.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Describes how far a restored swarm has come back.
+//! Describes the progress of a swarm's recovery from a backup.
 
 use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;

@@ -1,4 +1,4 @@
-//! Small parts that the rows of volumes, backups and runs share.
+//! Small formatting helpers that the status rows of volumes, backups and runs share.
 
 use std::time::Duration;
 

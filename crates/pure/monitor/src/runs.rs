@@ -1,4 +1,4 @@
-//! Describes backups, restores and upkeep while they run, and their results.
+//! Describes the progress and the results of backups, restores and repository maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! Decides whom a manager asks for samples, and when it reads and writes its history.
+//! Decides which nodes a manager asks for usage samples, and when it reads and writes its history of metrics.
 //!
-//! Every manager asks every node and keeps its own history, so that a change of leader loses nothing. It fills its gaps
-//! from each other manager that it reaches anew. In a large swarm the workers take turns.
+//! Every manager asks every node and keeps its own history, so that a change of leader loses nothing. When a manager
+//! reaches another manager again, it fills the gaps in its own history from the other manager's history. In a large
+//! swarm the workers are asked in turns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Turns a host's counts of saturation and errors into what has happened since its earlier samples. Times are seconds
-//! since 1970.
+//! Turns a host's cumulative counters of saturation and errors, such as CPU throttling, into their increase since
+//! earlier samples. Times are seconds since 1970.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

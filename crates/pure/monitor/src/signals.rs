@@ -1,5 +1,7 @@
-//! Decides which signals are abnormal (ADR 0060). The leader stores the result, and the lists, `explain`, the alerts
-//! and the metrics read it through [`abnormal`].
+//! Anomaly detection: decides which *signals*, such as a service's error rate or a host's disk use, are abnormal
+//! (ADR 0060).
+//!
+//! The leader stores the result. The lists, `explain`, the alerts and the metrics read it through [`abnormal`].
 //!
 //! Read first: [`table`], then [`Watch::judge`]. Each other module has the rules for one kind of subject.
 

@@ -1,4 +1,5 @@
-//! Silences: which may be made, and which alerts they keep from being sent.
+//! Silences, which keep alerts from being sent for a time: validates a new silence, and finds the alerts that it
+//! covers.
 
 use std::time::Duration;
 

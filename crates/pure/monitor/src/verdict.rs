@@ -1,4 +1,5 @@
-//! The states of a service whose tasks do not fail, and whose visitors are still not served.
+//! Decides the state to show for a service whose tasks do not fail but whose visitors are still not served, for example
+//! because a certificate is missing.
 
 use std::time::Duration;
 

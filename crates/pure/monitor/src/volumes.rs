@@ -1,6 +1,8 @@
-//! Describes the volumes of services: their homes, copies, moves, backups and standbys.
+//! Describes the volumes of services for status output: the node with the data, other copies, moves, backups and
+//! standbys.
 //!
-//! No sentence here counts time, so that a row changes only with the state, or when a backup or standby gets too old.
+//! No text here contains an elapsed time. So a row changes only when the state changes, or when a backup or standby
+//! gets too old.
 
 mod moves;
 pub(crate) mod replication;

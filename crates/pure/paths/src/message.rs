@@ -1,4 +1,4 @@
-//! Pings and their answers. Numbers are big-endian.
+//! The wire format of the pings that test a path, and of their answers. Numbers are big-endian.
 //!
 //! ```text
 //!   0        flags

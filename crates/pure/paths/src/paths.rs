@@ -1,4 +1,4 @@
-//! One host's paths to all its peers.
+//! `Paths`, the state of one host's paths to all its peers. It handles pings, and says where to send or relay traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;

@@ -1,4 +1,4 @@
-//! The candidates for one peer: when each is pinged, and which one carries the traffic.
+//! The candidate paths to one peer: when each path is pinged, and which path carries the traffic.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

@@ -1,4 +1,5 @@
-//! The part of a setup's plan that says what is left to do after a dead node has been removed.
+//! Tells the user what is left to do after `skep setup` has removed a dead node: recover its volumes, and update DNS
+//! records.
 
 use std::collections::BTreeSet;
 

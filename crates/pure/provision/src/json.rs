@@ -1,4 +1,5 @@
-//! Reads Docker's objects as they are. A takeover must pass on the fields that it does not know.
+//! Helpers that read Docker's objects as untyped JSON, because a takeover must pass on even the fields that it does not
+//! know.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! The decisions of `skep setup` and `skep takeover`, which work on hosts that skep does not run on yet.
+//! The planning logic of `skep setup`, which installs skep on hosts and joins them, and of `skep takeover`, which
+//! migrates a running Docker Swarm to skep.
 //!
 //! The client (`cli/src/provision/`) starts `skep provision` (`skep/src/provision/`) on each host by SSH, and sends it
 //! the requests of [`protocol`]. Must not know how either reaches a host or a file.

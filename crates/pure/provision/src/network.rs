@@ -1,4 +1,4 @@
-//! The addresses and ports by which hosts reach each other.
+//! Chooses the addresses by which the hosts of a swarm reach each other, and lists the ports that must be open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,4 +1,5 @@
-//! The provider of a rented server, and the place of its firewall.
+//! Recognizes the hosting provider of a server from its firmware, so that a message can say where that provider's
+//! firewall is configured.
 
 /// A word in the firmware's description of the machine (DMI), and the provider's firewall with its setting.
 const FIREWALLS: [(&str, &str); 12] = [

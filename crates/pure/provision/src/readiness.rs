@@ -1,7 +1,8 @@
-//! The last step of `skep setup`: whether visitors get in, and whether names are found.
+//! The last step of `skep setup`: checks whether visitors can reach the hosts, and whether the hosts can resolve DNS
+//! names.
 //!
-//! A host may be closed on purpose, behind a load balancer or without the internet. So nothing here fails the command;
-//! it decides whether the command may say "ready".
+//! A host may be closed on purpose, behind a load balancer or without internet access. So a failed check never fails
+//! the command. It only keeps the command from saying "ready".
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! Chooses a host's file among those of a release, and knows how each kind is installed.
+//! Chooses the right file of a skep release for a host, and has the scripts that install each kind of file.
 //!
 //! The scripts run in a folder in which the file has the name of [`Format::staged_name`].
 

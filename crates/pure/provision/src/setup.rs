@@ -1,4 +1,4 @@
-//! The plan of `skep setup`. It follows from the hosts' present state alone, so the command can be repeated.
+//! Plans `skep setup`. The plan depends only on the hosts' present state, so the command can be repeated.
 
 use std::net::Ipv4Addr;
 

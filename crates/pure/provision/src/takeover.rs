@@ -1,5 +1,5 @@
-//! The plan of `skep takeover`: a survey of a running Docker Swarm goes in, the requests that make the same in skep
-//! come out.
+//! Plans `skep takeover`: turns a survey of a running Docker Swarm into the requests that create the same objects in
+//! skep.
 
 mod back;
 mod images;

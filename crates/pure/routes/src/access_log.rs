@@ -1,4 +1,4 @@
-//! The options of the access log that choose its lines and their fields.
+//! The options that choose which requests and which fields appear in the proxy's access log.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Who issues the certificate for a name, and when the next one is due.
+//! Decides who issues the TLS certificate for a host name, and when the certificate is due for renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! The domains and the names that a service's labels claim. Two services with the same claim get each other's requests.
+//! Finds the domains and the names that a service's routing labels claim. Two services with the same claim would get
+//! each other's requests.
 
 use std::collections::BTreeSet;
 

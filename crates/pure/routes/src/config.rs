@@ -1,4 +1,5 @@
-//! The compiled configuration of a proxy. Addresses of tasks change far more often, and are not part of it.
+//! The compiled configuration of the proxy. The addresses of tasks are not part of it, because they change far more
+//! often.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The routes of plain containers, by the rules of Traefik's provider `docker`.
+//! Builds routes from the labels of plain containers (`docker run`), by the rules of Traefik's provider `docker`.
 
 use std::net::Ipv4Addr;
 

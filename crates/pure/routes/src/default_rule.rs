@@ -1,4 +1,4 @@
-//! Traefik's option `defaultRule`: a template for the rule of routers that have none.
+//! Traefik's option `defaultRule`: a template that gives a rule to each router that has no rule of its own.
 
 use std::collections::BTreeSet;
 

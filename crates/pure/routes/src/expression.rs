@@ -1,5 +1,5 @@
-//! Traefik's expressions: calls joined by `&&`, `||`, `!` and parentheses. Rules, constraints and circuit breakers
-//! differ only in their calls.
+//! The parser for Traefik's expressions, which are function calls joined by `&&`, `||`, `!` and parentheses. Rules,
+//! constraints and circuit breakers use the same syntax with different functions.
 
 use crate::Result;
 

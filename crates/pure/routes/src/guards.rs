@@ -1,4 +1,5 @@
-//! Finds requests that would pass an open route, although the application may take their path for a guarded route's.
+//! Detects requests that would bypass a protected route. Such a request matches an open route, but the application may
+//! read its path as a path of the protected route.
 
 use std::sync::Arc;
 

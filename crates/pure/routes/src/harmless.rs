@@ -1,5 +1,7 @@
-//! Traefik's options that skep does not carry out, and that protect nothing. Their router is served, and a warning
-//! names them. Any other unknown option closes the router, because it might be meant to protect it.
+//! The list of Traefik options that skep does not support but can safely ignore.
+//!
+//! A router with such an option is served, with a warning. Any other unknown option closes the router, because it might
+//! be meant to protect the router.
 
 use crate::options::Options;
 

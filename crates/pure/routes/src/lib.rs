@@ -1,4 +1,5 @@
-//! The proxy's configuration: Traefik's labels and their dialects, compiled to routers, middlewares and services.
+//! The routing logic of skep's built-in reverse proxy: compiles Traefik's labels, and other ways to ask for a route, to
+//! routers, middlewares and services.
 //!
 //! Decides which router a request belongs to, how a middleware changes it, and which certificates are due. Must not
 //! know sockets, clocks or the swarm's store. Managers compile the same labels as every host's proxy, so

@@ -1,7 +1,8 @@
-//! Finds a password, an allow-list or a forward-auth that a service's labels have, and that leaves its site open.
+//! Finds sites that are open by mistake: a service's labels define a password, an allow-list or a forward-auth, but
+//! some requests do not pass it.
 //!
-//! The labels say which middlewares are guards, because one may be deployed after the service that names it. The
-//! compiler decides which router gets a request.
+//! The labels say which middlewares are such guards, because a middleware may be deployed after the service that names
+//! it. The compiler decides which router gets a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

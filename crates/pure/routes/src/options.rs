@@ -1,4 +1,5 @@
-//! Reads a tree of options from dotted keys. Reading an option removes it, so whatever is left was not understood.
+//! Reads a tree of options from dotted keys, as in Traefik's labels. Reading an option removes it, so whatever is left
+//! at the end is unknown.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! Decides whether a call to a pod may pass the proxies.
+//! Decides whether a proxy lets a call between pods through, by the network policies and Istio's rules.
 
 use std::net::Ipv4Addr;
 

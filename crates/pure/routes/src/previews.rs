@@ -1,4 +1,5 @@
-//! Moves a stack's routes to the hosts of a preview. Paths and middlewares stay, so a guarded page stays guarded.
+//! Rewrites a stack's routes for a preview of the stack, which has its own host names. Paths and middlewares stay the
+//! same, so a protected page stays protected.
 //!
 //! Labels are copied only if they are known to be harmless. So whatever a branch writes, its routes get no request for
 //! another host, and lead to no other stack.

@@ -1,4 +1,5 @@
-//! Which services concern the proxy. The leader asks this at every change, so nothing here compiles a rule.
+//! Selects the services that the proxy has to know about. The leader does this at every change of the state, so it must
+//! be cheap and compiles no rule.
 
 use http::Uri;
 use skep_model::Labels;

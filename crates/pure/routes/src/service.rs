@@ -1,4 +1,4 @@
-//! The targets of routers, which Traefik calls services.
+//! The types for the targets of routers, such as a load balancer over servers. Traefik calls these targets services.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Options of Traefik that cannot matter here, each with the reason. They are named to the user, and not stored.
+//! The list of Traefik options that have no meaning in skep, each with the reason. Such an option is reported to the
+//! user, and is not stored.
 
 /// `*` stands for a name. An entry also covers all keys below it.
 const OPTIONS: [(&[&str], &str); 12] = [

@@ -1,4 +1,4 @@
-//! nginx's variables, such as `$request_uri`, in the annotations of an Ingress.
+//! Expands nginx's variables, such as `$request_uri`, in the annotations of an Ingress.
 
 use std::net::{IpAddr, Ipv4Addr};
 

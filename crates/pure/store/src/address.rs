@@ -1,5 +1,6 @@
-//! Index of the addresses on each network over tasks, services, nodes and attached containers. With it `apply` refuses
-//! an address that is in use. A cursor per network keeps a freed address from being the next one given.
+//! An index of the IP addresses in use on each network, by tasks, services, nodes and attached containers.
+//!
+//! `apply` uses it to refuse a duplicate address. A cursor per network keeps a freed address from being reused at once.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,7 @@
-//! Applies changes to the state. Total and deterministic: the same batches in the same order give the same state on
-//! every manager, and whatever a batch contains, the worst result is a refusal, with the state as it was.
+//! Applies a batch of changes to the state.
+//!
+//! The same batches in the same order give the same state on every manager. No batch can cause a panic: at worst it is
+//! refused, and the state stays as it was.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Reads a service's automation, and derives the service that the orchestrators really run.
+//! Reads a service's automation settings, and derives the effective service that the orchestrators run. For example, an
+//! autoscaled service gets its present replica count.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Finds the swarm's backup targets, its histories in them, and its name there.
+//! Queries about backups in the store: the swarm's backup targets, the backup histories, and the swarm's name in a
+//! target.
 
 use skep_model::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey, Stored};

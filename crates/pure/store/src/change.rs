@@ -1,5 +1,7 @@
-//! Changes to the state. A change names what moves instead of the whole object, so that log entries stay small and two
-//! writers of different fields do not collide.
+//! `Change` and `Batch`, the writes that the Raft log carries.
+//!
+//! A change names only the fields that it sets, not the whole object, so that log entries stay small and writers of
+//! different fields do not collide.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! The large tables of a view, kept to find out later what has changed.
+//! A cheap saved copy of the store's large tables. Comparing it with a later copy shows what has changed.
 
 use std::sync::Arc;
 

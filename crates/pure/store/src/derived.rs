@@ -1,4 +1,5 @@
-//! A cache for a value that is computed from a view, so that the readers of one view compute it once.
+//! A cache for values that are computed from one snapshot of the state (a view), so that all readers of that snapshot
+//! compute each value only once.
 
 use std::any::Any;
 use std::fmt;

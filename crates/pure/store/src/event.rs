@@ -1,5 +1,5 @@
-//! Events: objects before and after an applied batch. Docker's events and the leader's dirty marks are derived from
-//! them.
+//! The events that applying a batch produces. Each has an object before and after the change. Docker's events, and the
+//! leader's list of objects to reconcile, are derived from them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

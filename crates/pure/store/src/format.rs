@@ -1,4 +1,5 @@
-//! State formats: which release reads what, and when something new may be written.
+//! Versioning of the stored state for rolling upgrades: which release reads which format, and when a new field may be
+//! written.
 //!
 //! Hosts of one swarm may run different releases. An older one would skip a field that it does not know, and its copy
 //! of the state would lack the field for good. So every addition names the [`Format`] that introduced it (`ADDITIONS`),

@@ -1,5 +1,5 @@
-//! Converts between a resource and the hidden secrets that hold it in state format 1. Released programs read and write
-//! these secrets, so nothing here may change.
+//! Converts between a resource and the hidden secrets in which state format 1 stores it. Released versions of skep read
+//! and write these secrets, so nothing here may change.
 //!
 //! A *record* is a secret named `skep:KIND:NAME` with the spec as JSON. The proxy's secrets are named
 //! `skep-proxy-PURPOSE-ID` and have their purpose and subject in labels.

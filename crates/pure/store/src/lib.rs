@@ -1,7 +1,9 @@
-//! The replicated state: every object of the swarm, in persistent maps with their indexes.
+//! The store: the swarm's replicated state, which every manager holds in memory.
 //!
-//! Decides what a change may do to the state ([`Store::apply`]: total, deterministic, all or nothing) and what readers
-//! see (a [`View`]: an immutable clone). Must not know how changes are agreed on, or why they are proposed.
+//! It has every object of the swarm, in immutable maps with indexes.
+//!
+//! It decides what a change may do to the state ([`Store::apply`]: total, deterministic, all or nothing) and what
+//! readers see (a [`View`]: an immutable clone). It must not know how changes are agreed on, or why they are proposed.
 //!
 //! Read first: [`change`] (the possible changes), [`apply`](mod@apply) (their conditions), [`view`] (queries),
 //! [`event`] (what a change did), [`codec`] (what is written to disk), [`format`](mod@format) (which release reads it).

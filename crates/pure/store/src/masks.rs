@@ -1,4 +1,4 @@
-//! Finds the secrets that a task's programs can print.
+//! Collects the secret values that a task's programs could print, so that they can be hidden in quoted output.
 
 use skep_model::data_set::DataSet;
 use skep_model::mask::Mask;

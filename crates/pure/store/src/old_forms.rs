@@ -1,4 +1,5 @@
-//! The forms in which state format 1 keeps what are resources now: hidden secrets, and labels of the swarm (ADR 0024).
+//! Compatibility with state format 1, which had no table of resources and stored them as hidden secrets and as labels
+//! of the swarm (ADR 0024). These are the *old forms*.
 //!
 //! A swarm keeps these forms until `Change::Migrate`, because older managers know no others. Only the store sees them.
 //! It derives the resources from them like an index (`index`), and rewrites changes of resources into changes of the

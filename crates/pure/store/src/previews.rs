@@ -1,4 +1,5 @@
-//! Finds the previews of stacks.
+//! Queries about previews, the disposable copies of a stack for git branches: which stack is a preview of which, and
+//! which roles have access to it.
 
 use skep_model::STACK_LABEL;
 use skep_model::access::Role;

@@ -1,4 +1,4 @@
-//! The state formats that the hosts of a swarm can read.
+//! Tracks the newest state format that each host of the swarm has reported that it can read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The interface by which a reader follows every state of the store.
+//! `Recorder`, a hook that is called with every new state of the store, for a reader that must not miss any state.
 
 use std::sync::Arc;
 

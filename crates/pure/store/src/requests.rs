@@ -1,7 +1,8 @@
-//! Proposals that took effect recently, so that one that is sent twice is applied once.
+//! Deduplicates Raft proposals: remembers the proposals that took effect recently, so that a proposal that is sent
+//! twice is applied once.
 //!
-//! The memory is bounded and part of the state: every manager forgets the same proposal at the same index. A proposal
-//! older than the memory is refused by [`Request::since`], never applied on a guess.
+//! The list is bounded and is part of the state, so every manager forgets the same proposal at the same index. A
+//! proposal that is older than the list is refused by [`Request::since`], and never applied on a guess.
 
 use imbl::OrdMap;
 

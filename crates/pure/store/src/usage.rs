@@ -1,4 +1,5 @@
-//! Users of networks, secrets, configs and published ports: why an object cannot be removed or a port not be published.
+//! Finds what uses a network, secret, config or published port. The store needs this to refuse the removal of an object
+//! in use, or a port that is taken.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Versions of secrets and configs, and which of them the plain name means.
+//! Versions of secrets and configs, and which version a name without a version number refers to.
 //!
 //! The version in use is not stored. It is the newest one that a service has or is about to get, so it follows every
 //! kind of rollback by itself. A version that a user has just set is in use before any service has it, because

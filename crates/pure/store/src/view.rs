@@ -1,4 +1,5 @@
-//! The state as readers see it: every object and the indexes, as one immutable value. A clone copies a few pointers.
+//! `View`, an immutable snapshot of the swarm's state with all objects and indexes. All readers query the state through
+//! it. Cloning a view copies only a few pointers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Takes over certificate resolvers: the certificates in `acme.json`, and the variables of their DNS providers.
+//! Imports Traefik's certificate resolvers: the certificates in `acme.json`, and the variables of their DNS providers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Takes over the dynamic configuration: routers, middlewares, services, TLS options and certificate files.
+//! Imports Traefik's dynamic configuration: routers, middlewares, services, TLS options and certificate files.
 
 use std::collections::BTreeSet;
 

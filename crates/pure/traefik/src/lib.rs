@@ -1,7 +1,9 @@
-//! Decides what the built-in proxy takes over from a running Traefik: its flags, variables, labels and files become
-//! settings, secrets and certificates, and a report names everything else with the reason.
+//! Plans the migration from a running Traefik to skep's built-in proxy.
 //!
-//! Must not know how files are read: [`plan`] asks for each one that it lacks.
+//! Traefik's flags, variables, labels and files become settings, secrets and certificates. A report names everything
+//! that is not taken over, with the reason.
+//!
+//! It must not know how files are read: [`plan`] asks for each one that it lacks.
 //!
 //! Read first: [`plan`], then `sources` (what Traefik reads) and [`verify`].
 #![forbid(unsafe_code)]

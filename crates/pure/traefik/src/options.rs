@@ -1,4 +1,5 @@
-//! Fits Traefik's options to the proxy: its ports, the files that they name, and those that the proxy refuses.
+//! Adapts Traefik's options to skep's proxy: sets the ports of entry points, turns the files that options name into
+//! secrets, and removes the options that the proxy refuses.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

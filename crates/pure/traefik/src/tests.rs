@@ -1,3 +1,5 @@
+//! Tests of importing a Traefik's flags, configuration files and certificates.
+
 use super::*;
 
 fn labels(text: &str) -> Labels {

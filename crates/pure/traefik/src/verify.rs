@@ -1,4 +1,5 @@
-//! Decides which requests are sent before and after the switch, and which differences take it back.
+//! Verifies the switch from Traefik to skep's proxy: chooses the requests to send before and after it, and decides
+//! which differences in the responses roll the switch back.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Translates a folder of projects, asks the door for a plan of each, and prints the refusals.
+//! Translates a folder of Compose projects, asks admission for a deploy plan of each, and prints the refusals.
 //!
 //!     cargo run -p skep-translate --example corpus FOLDER
 //!

@@ -1,4 +1,4 @@
-//! Secrets and configs: their contents, and their places in containers.
+//! Translates the Compose keys `secrets` and `configs`: their contents, and their paths in containers.
 
 use std::collections::BTreeMap;
 

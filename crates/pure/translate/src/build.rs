@@ -1,4 +1,5 @@
-//! The keys `image`, `pull_policy` and `build`: each service's image, and the builds that a caller must run first.
+//! Translates the Compose keys `image`, `pull_policy` and `build`. The result is each service's image, and the builds
+//! that the caller must run first.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The keys of a service's process: command, variables, labels, health check, name resolution and logs.
+//! Translates the Compose keys for a service's process: command, variables, labels, health check, name resolution and
+//! logging.
 
 use std::time::Duration;
 

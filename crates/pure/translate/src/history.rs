@@ -1,5 +1,5 @@
-//! The volumes that a stack's writable paths have had so far. A path keeps its volume in another clone, and when the
-//! Compose file moves.
+//! Looks up which volume each writable path of a project has had in earlier revisions. A path thereby keeps its volume
+//! when the stack is deployed from another clone, or when the Compose file moves.
 
 use std::collections::BTreeSet;
 

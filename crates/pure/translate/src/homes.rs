@@ -1,7 +1,7 @@
-//! Keeps tasks with their data, as they are on Compose's one host.
+//! Adds the labels that keep tasks on the node with their data, because a Compose file assumes a single host.
 //!
-//! A named volume has a home anyway, and its services run there. Labels extend that to the replicas of one service and
-//! to folders of the host: see [`skep_model::volume::mounts`].
+//! Services already run on the node that holds their named volumes. The labels extend this to the replicas of one
+//! service and to bind mounts: see [`skep_model::volume::mounts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The keys `post_start` and `pre_stop`: commands in the service's own container.
+//! Translates the Compose keys `post_start` and `pre_stop`, which run commands in the service's own container.
 
 use skep_compose::Node;
 use skep_model::lifecycle::Hook;

@@ -1,4 +1,4 @@
-//! The keys that concern a task's host: privileges, namespaces, devices and settings of its cgroup.
+//! Translates the Compose keys that concern a task's host: privileges, namespaces, devices and cgroup settings.
 
 use skep_compose::{Files, Node, path};
 use skep_model::container::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};

@@ -1,4 +1,5 @@
-//! The things that every step of a translation reads, and the warnings that it leaves.
+//! The context that every step of a translation shares: the loaded project, and helpers that report a refusal or a
+//! warning at a place in the file.
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The keys that a swarm refuses, and those that have no effect on it. Every other key is translated.
+//! The tables of the Compose keys that a swarm refuses, and of the keys that have no effect in a swarm. Every other key
+//! is translated.
 //!
 //! A path is written as the loader's schema writes it: `*` is a name and `[]` an item of a list. A key counts only if
 //! it is set to something other than false, 0 or nothing. docs/reference/compose.md lists both tables.

@@ -1,4 +1,5 @@
-//! Turns a Compose project into a stack: decides what each key means on several hosts, or refuses it with a way out.
+//! Translates a loaded Compose project into a swarm stack. It decides what each Compose key means on several hosts, or
+//! refuses the key and suggests an alternative.
 //!
 //! ```text
 //!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackWish

@@ -1,4 +1,5 @@
-//! The keys that decide when tasks start and are replaced: mode, restart, dependencies, and the order of updates.
+//! Translates the Compose keys that decide when tasks start and are replaced: mode, restart, dependencies, and the
+//! order of updates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

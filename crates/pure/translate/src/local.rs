@@ -1,4 +1,5 @@
-//! Mounts of paths beside the Compose file, which no node has (ADR 0033).
+//! Translates relative bind mounts, such as `./conf`. These paths exist on the client's machine but on no node
+//! (ADR 0033).
 //!
 //! | the path | becomes |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The key `volumes` of a service: named and anonymous volumes, folders of the host, tmpfs and images.
+//! Translates a service's Compose key `volumes`: named and anonymous volumes, bind mounts, tmpfs and images.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A stack's networks, and the names and addresses that its services have on them.
+//! Translates a project's networks, and the aliases and addresses that its services have on them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! The text that stands for a secret variable while a project is loaded.
+//! Placeholders for secret variables. While a project is loaded, a placeholder stands in for the value, so that no
+//! message or spec can contain the value.
 
 use std::collections::BTreeMap;
 

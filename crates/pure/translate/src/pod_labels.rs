@@ -1,4 +1,5 @@
-//! Moves the labels of a service that runs in another's tasks to that service, so that its routes and backups work.
+//! Moves a sidecar service's labels to the main service of its pod, so that the sidecar's routes and backups still
+//! work.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Services that share a namespace by `network_mode`, `pid` or `ipc` become the containers of one task.
+//! Joins Compose services into a pod, one task with several containers, when they share a namespace by `network_mode`,
+//! `pid` or `ipc`.
 //!
 //! The service whose namespaces the others join stays, and has the main container. It takes over what belongs to a
 //! whole task: networks, ports, labels and dependencies. The manager moves the containers, once they have their images.

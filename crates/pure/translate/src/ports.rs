@@ -1,4 +1,5 @@
-//! Published ports. A port answers on every host, and never at more addresses than the file gives it.
+//! Translates the Compose key `ports`. A published port answers on every host, but never on more addresses than the
+//! file gives it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

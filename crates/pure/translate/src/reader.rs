@@ -1,4 +1,5 @@
-//! The only way to the caller's files. It follows links itself, so that it can confine them and record them.
+//! The wrapper through which a translation reads all files. It follows symbolic links itself, so that it can keep them
+//! inside the project and record them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The keys of limits, reservations and placement.
+//! Translates the Compose keys for resource limits, reservations and placement.
 
 use skep_compose::Node;
 use skep_model::constraint::Constraint;

@@ -1,7 +1,8 @@
-//! The [`Source`] of a revision, from which it can be edited and deployed again without the client's folder.
+//! Builds and reads the [`Source`] of a revision: the saved input from which it can be edited and deployed again
+//! without the client's folder.
 //!
-//! Its private part has the options, variables and env files. Secrets, configs and mounted files are in the revision
-//! already, so it only says where.
+//! The private part of the source has the options, variables and env files. Secrets, configs and mounted files are
+//! already in the revision, so the source only refers to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

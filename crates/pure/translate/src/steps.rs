@@ -1,4 +1,5 @@
-//! The key `pre_start`: each step is a migration with the service's mounts, networks, secrets and variables.
+//! Translates the Compose key `pre_start`. Each step becomes a migration: a job that runs before the service, with the
+//! service's mounts, networks, secrets and variables.
 //!
 //! A step with `per_replica` is an init container instead. So are the steps after it, which must wait for it, and those
 //! of a service that runs in another's tasks.

@@ -1,7 +1,7 @@
-//! Protects `{{` from the swarm's templates, which nodes fill in in variables, host names and mounts.
+//! Escapes `{{` in the values of a Compose file, because nodes expand Go templates in variables, host names and mounts.
 //!
-//! Compose passes `{{ user }}` on as it is. A stack file means `{{.Task.Slot}}` as a template. Only an action that
-//! reads a field of the service, the node or the task is taken for one.
+//! Docker Compose passes `{{ user }}` on unchanged, but a stack file means `{{.Task.Slot}}` as a template. So only an
+//! action that reads a field of the service, the node or the task is left as a template.
 
 use std::cell::Cell;
 

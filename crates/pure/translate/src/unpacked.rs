@@ -1,4 +1,4 @@
-//! A bundle as a tree of files.
+//! Presents the files in a bundle, which a client has sent for a deploy, as a file system for the loader.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads the values of the loader's tree as the model's types. An absent key gives the default.
+//! Helpers that read values from a loaded Compose project as the model's types. An absent key gives the default.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Brings the stack's own variables into a project (ADR 0051).
+//! Applies the variables that the swarm stores for a stack to its Compose project (ADR 0051).
 //!
-//! A secret one is loaded as a placeholder, so no message or spec can have its value. At the end the value is put into
-//! secrets, and each variable of a container that has it becomes a secret.
+//! A secret variable is loaded as a placeholder, so that no message or spec can contain its value. At the end the value
+//! is put into secrets, and each container variable that contains the value becomes a secret.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The key `volumes_from`: a service gets the mounts of another. Their volumes' homes keep both on one node.
+//! Translates the Compose key `volumes_from`, by which a service gets the mounts of another service. Both then run on
+//! the node that holds these volumes.
 
 use skep_compose::Node;
 use skep_model::extras::volumes::is_mounted;

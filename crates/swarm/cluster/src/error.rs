@@ -1,4 +1,4 @@
-//! Errors of the node, in the words that clients read.
+//! `NodeError`, the error type of swarm operations, with the texts that clients show.
 
 use std::io;
 use std::path::PathBuf;

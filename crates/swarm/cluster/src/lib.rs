@@ -1,4 +1,4 @@
-//! Membership of a swarm and the messages between its hosts: certificates, cluster RPC and gossip.
+//! The secure communication between a swarm's hosts: the certificate authority, RPC over mutual TLS, and gossip.
 //!
 //! The caller of an RPC is identified by a verified certificate. This crate must not know what a host does with a
 //! message: `skep-node` decides that.

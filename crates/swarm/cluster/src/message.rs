@@ -1,4 +1,5 @@
-//! Messages inside the envelopes. Fields are encoded by name, so that a new one does not break an older peer.
+//! The messages of cluster RPC, which travel as MessagePack inside protobuf envelopes. Fields are encoded by name, so
+//! that a new field does not break an older peer.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,5 @@
-//! Beats: common moments for periodic messages, so that a host wakes once for several of them.
+//! Timer coalescing: aligns periodic messages to common moments (beats), so that a host wakes once for several
+//! messages.
 //!
 //! tokio's timer wheel keeps a timer that is more than 64 ms away in a slot of 64 ms. It wakes at the start of the
 //! slot, and again when the timer is due. A timer that is due at the start of a slot wakes it only once.

@@ -1,5 +1,5 @@
-//! Views and events for readers: the latest applied view, and a bounded stream of applied changes. A reader that falls
-//! behind is told to start again from a view.
+//! The change feed for readers of the state: the latest snapshot (view), and a bounded stream of the applied changes. A
+//! reader that falls behind is told to start again from a snapshot.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 

@@ -1,4 +1,5 @@
-//! State formats during upgrades: nothing may be written that a host of an older release would misread.
+//! Checks during a rolling upgrade that nothing is written in a state format that a host of an older release would
+//! misread.
 
 use skep_store::{Format, Needs, Refused, format};
 

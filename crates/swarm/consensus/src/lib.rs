@@ -1,6 +1,7 @@
-//! Agreement between managers: one log of batches, applied to one store on every manager.
+//! Raft consensus for the swarm's managers: they agree on one log of batches of changes, and each manager applies that
+//! log to its copy of the store.
 //!
-//! This crate decides when a batch is committed, who leads, and how both survive a crash. Must not know what a batch
+//! This crate decides when a batch is committed, who leads, and how both survive a crash. It must not know what a batch
 //! means (`store` does), how bytes reach a peer (the caller provides a [`Transport`]), or where the storage key comes
 //! from.
 //!

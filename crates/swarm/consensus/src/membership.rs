@@ -1,4 +1,5 @@
-//! Membership changes: one at a time, through the leader, with new members as learners first.
+//! Raft membership changes. They go through the leader one at a time, and a new member joins as a non-voting learner
+//! first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Extends a follower's election timeout and a leader's reign, on a late machine or a link that loses packets.
+//! Adaptive Raft timeouts: a follower waits longer before an election, and a leader before it steps down, if the
+//! machine is overloaded or the link loses packets.
 //!
 //! A machine that is not scheduled for half a second receives nothing for that time. The same may hold for its leader,
 //! which often has the same problem (a host that swaps, a paused virtual machine). Therefore a short timer measures

@@ -1,4 +1,6 @@
-//! Clusters of a single manager: from its own data after the others are lost for good (`--force-new-cluster`), or from
+//! Creates a Raft cluster with a single manager, for disaster recovery.
+//!
+//! It starts from the manager's own data after the other managers are lost for good (`--force-new-cluster`), or from
 //! the state in a backup.
 
 use std::collections::{BTreeMap, BTreeSet};

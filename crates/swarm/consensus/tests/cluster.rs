@@ -1,4 +1,4 @@
-//! Three managers with links that fail.
+//! Tests of a cluster of three managers whose network links fail.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;

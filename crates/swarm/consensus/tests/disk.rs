@@ -1,4 +1,4 @@
-//! Disks that crash, fill up, fail or are slow.
+//! Tests of consensus on disks that lose power, fill up, fail or are slow.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;

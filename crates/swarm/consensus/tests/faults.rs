@@ -1,5 +1,5 @@
-//! Managers with random failures of network and machines, in one thread with a simulated clock. `SKEP_SEED=n` replays
-//! only run `n`.
+//! Randomized tests of consensus under failures of the network and of machines. They run in one thread with a simulated
+//! clock, and `SKEP_SEED=n` replays only run `n`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;

@@ -1,4 +1,4 @@
-//! Managers in one thread, with a simulated clock, network and disks.
+//! Tests on a simulated clock, network and disks: idle managers rarely wake, and the same seed gives the same history.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;

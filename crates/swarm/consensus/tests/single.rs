@@ -1,4 +1,4 @@
-//! A single manager keeps everything that it acknowledged, whatever happens to it.
+//! Tests that a single manager keeps everything that it has acknowledged, whatever happens to it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;

@@ -1,4 +1,5 @@
-//! Makes a [`Deployment`] from a bundle or from a commit. Loading runs on threads that may block.
+//! Prepares a [`Deployment`] from the files that a client has sent, or from a git commit. The Compose files are loaded
+//! on threads that may block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The leader's loop that looks at followed branches, and deploys their new commits.
+//! The leader's loop that polls the git branches which stacks follow, and deploys their new commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

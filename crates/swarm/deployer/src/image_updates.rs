@@ -1,4 +1,5 @@
-//! The leader's loop that carries out the steps of [`skep_control::automation::images`].
+//! The leader's loop for automatic image updates. It carries out the steps that [`skep_control::automation::images`]
+//! decides on.
 
 mod registries;
 

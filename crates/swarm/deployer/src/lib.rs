@@ -1,13 +1,15 @@
-//! Turns Compose files into deploys on a manager: those that a client sends, and those of a git commit. On the leader
-//! it follows the branches that stacks name (ADR 0034), and the registries of services that ask for updates.
+//! Prepares deploys on a manager, from Compose files that a client sends or that a git commit contains.
+//!
+//! On the leader, it also polls the git branches that stacks follow (ADR 0034), and the registries of services with
+//! automatic image updates. "The door" in the diagram is the admission control of the crate `access`.
 //!
 //! ```text
 //!   Bundle ------------------------------+
 //!   git --fetch--> Commit --collect, build--> translate --> Deployment --> the door
 //! ```
 //!
-//! Decides nothing: `translate` gives the files their meaning, `access::git` has the rules of roles, and
-//! `control::following` says when to look and which commit to try. Must not know routes.
+//! The crate only does the I/O. `translate` gives the files their meaning, `access::git` checks roles, and
+//! `control::following` says when to poll and which commit to try. It must not know API routes.
 //!
 //! Read first: [`Deployer`], then `follow`, then `git`.
 

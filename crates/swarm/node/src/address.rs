@@ -1,7 +1,7 @@
 //! Resolution of `--listen-addr`, `--advertise-addr` and `--data-path-addr`.
 //!
-//! Follows moby's `daemon/cluster/listen_addr.go`, except that a host with several addresses first tries the interface
-//! of its default route before it gives up.
+//! It follows moby's `daemon/cluster/listen_addr.go`, except that a host with several addresses first tries the
+//! interface of its default route before it gives up.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,9 +1,10 @@
-//! Backup files: the whole state of a swarm in one file, made by a running manager and restored as a swarm of one.
+//! The file format of a backup of the swarm's whole state. A running manager writes the file, and a restore makes a new
+//! swarm with one manager from it.
 //!
 //! The first line is a [`Header`] in JSON; the state follows in sealed parts. The seal covers the header, so a file
 //! that was truncated, changed or spliced from two does not open. The state contains the root's key and every secret.
 //! Therefore it is sealed with a passphrase or, where managers are locked, with the unlock key. Without either, the key
-//! is in the header and the seal only detects damage. Must not know where a state comes from or goes to.
+//! is in the header and the seal only detects damage. It must not know where a state comes from or goes to.
 
 use std::num::NonZeroU32;
 

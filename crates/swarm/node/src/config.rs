@@ -1,4 +1,5 @@
-//! Configuration of the node by the binary. Every default has its counterpart in Docker.
+//! The node's configuration, which the daemon's binary fills in from its options. Every default has a counterpart in
+//! Docker.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

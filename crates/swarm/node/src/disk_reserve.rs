@@ -1,5 +1,7 @@
-//! A file that holds room for the time when the disk is full. It is given up in small parts, each just before it is
-//! needed, because the program that has filled the disk would take all of it at once.
+//! A ballast file that reserves space for the time when the disk is full.
+//!
+//! It is shrunk in small steps, each just before the space is needed, because the program that filled the disk would
+//! otherwise take all the space at once.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};

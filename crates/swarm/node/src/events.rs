@@ -1,4 +1,5 @@
-//! Docker's swarm events and those of stacks and automation, derived from the store's.
+//! The swarm's events for `docker events`, derived from changes in the store. Besides Docker's own events there are
+//! events for stacks and automation.
 
 mod stacks;
 

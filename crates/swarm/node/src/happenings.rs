@@ -1,4 +1,4 @@
-//! The queue from everything that happens on a manager to its timeline.
+//! The queue that carries a manager's events, such as state changes and build output, to its timeline.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Follows the leader's orders about the images of stacks, and reports which of them this host has (ADR 0033).
+//! Fetches the images that the leader orders for stacks, and reports which of them this host has (ADR 0033).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! I/O layer of the swarm around the pure crates: what a host does as a member, a manager and a worker.
+//! The daemon's swarm mode: joins and leaves a swarm, and runs this host's part in it as a manager or a worker.
 //!
-//! It holds the leader's loop (over `control`) and the agent's loop (over `agent`). It carries out their decisions and
-//! must not decide itself where a task goes, when it is replaced, or what the kernel should look like.
+//! The crate is the I/O layer around the pure crates. It runs the leader's loop, for which `control` decides, and the
+//! agent's loop, for which `agent` decides. It must not decide by itself where a task goes, when the task is replaced,
+//! or how the kernel is configured.
 //!
 //! ```text
 //! server -> facade -> lifecycle -> member --+-- manager: consensus, cluster RPC, leader, dispatcher   (managers only)

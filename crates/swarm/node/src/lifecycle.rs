@@ -1,4 +1,4 @@
-//! State machine of this host: outside a swarm, joining, inside, leaving.
+//! The state machine of this host's swarm membership: outside a swarm, joining, inside, or leaving.
 //!
 //! One transition runs at a time; readers never wait for it.
 

@@ -1,8 +1,9 @@
-//! The one driver of the leader's loops.
+//! The driver that runs all of the leader's background loops.
 //!
-//! A loop is a [`LoopSpec`] and a [`LeaderLoop`]: one step over the View, which returns its next due time. The driver
-//! starts it on election and drops it when the leadership ends, makes its writes name the term, debounces changes,
-//! repeats a step that has failed, and starts the loop again after a panic. [`LoopStatus`] decides the pauses.
+//! A loop is a [`LoopSpec`] and a [`LeaderLoop`]. Each step of a loop reads the state, and returns the time at which
+//! the next step is due. The driver starts the loop on election, and drops it when the leadership ends. It also marks
+//! the loop's writes with the Raft term, debounces changes, retries a failed step, and restarts the loop after a panic.
+//! [`LoopStatus`] decides the pauses.
 //!
 //! A panic never ends the daemon: the same state would then end every manager.
 

@@ -1,4 +1,5 @@
-//! Connects the engine to `net`: sandboxes and their places on swarm networks. Neither crate knows the other.
+//! Connects the container engine to the crate `net`, so that neither crate needs to know the other. It sets up
+//! containers' network namespaces (sandboxes), and their attachments to swarm networks.
 
 mod reconcile;
 

@@ -1,4 +1,5 @@
-//! Files that a member needs to resume as the same member. Everything else comes from the managers.
+//! The files in which a node saves its membership, so that it resumes as the same node after a restart. Everything else
+//! comes from the managers.
 
 use std::fs;
 use std::io::{ErrorKind, Write};

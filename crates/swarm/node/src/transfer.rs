@@ -1,7 +1,8 @@
-//! A host's part in importing, exporting and copying volumes. `access` has decided, and a manager asks for it.
+//! Reads and writes the files when a volume is imported, exported or copied. A manager asks this host for the work,
+//! after the crate `access` has allowed it.
 //!
-//! New files are written to a scratch folder, synced, and only then become a copy that is set aside: they are *staged*.
-//! The leader's order puts that copy in the volume's place, as after a restore.
+//! New files are first *staged*: they are written to a scratch folder, synced, and kept as a copy that no container can
+//! reach. The leader's order then puts that copy in the volume's place, as after a restore.
 
 mod moment;
 mod reserve;

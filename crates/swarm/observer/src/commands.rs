@@ -1,4 +1,4 @@
-//! The leader's loop that carries out the steps of [`skep_control::automation::commands`].
+//! The leader's loop that runs scheduled commands in tasks, as [`skep_control::automation::commands`] decides.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! The leader's loop that calls a URL, so that a service outside notices when the whole swarm is dead.
+//! A dead man's switch: the leader calls a URL periodically, so that an outside service notices when the whole swarm is
+//! down.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Calls to the API of other nodes, which the server makes for the loops.
+//! The interface through which the observer's loops call the API of other nodes. The crate `server` makes the actual
+//! calls.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! The loops with which every manager watches the swarm: they take samples of usage, keep the timeline and send alerts.
-//! On the leader they also visit the sites, keep the output of scheduled runs, and start scheduled commands.
+//! The monitoring loops that run on every manager: they collect usage metrics, keep the timeline of events, and send
+//! alerts.
 //!
-//! Decides nothing: the crates `monitor` and `control` do. Must not know routes or roles.
+//! On the leader they also check the sites, save the output of scheduled runs, and start scheduled commands. The crate
+//! only does the I/O for what `monitor` and `control` decide. It must not know API routes or roles.
 //!
 //! Read first: [`Observer`], then `sampler` and `alerts`.
 

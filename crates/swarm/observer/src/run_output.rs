@@ -1,5 +1,5 @@
-//! The leader's loop that copies the end of each scheduled run's output into its history. The task's own log goes with
-//! its container, after five more runs by default.
+//! The leader's loop that saves the last output of each scheduled run in the service's run history. The task's own log
+//! is deleted with its container, by default after five more runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

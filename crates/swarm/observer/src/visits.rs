@@ -1,4 +1,5 @@
-//! The leader's loop that carries out the checks of [`skep_control::visits`], and writes its verdicts.
+//! The leader's loop for site checks: sends the requests that [`skep_control::visits`] asks for, and stores the
+//! verdicts.
 
 use std::sync::Arc;
 use std::time::Duration;

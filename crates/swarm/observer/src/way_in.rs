@@ -1,4 +1,4 @@
-//! The leader's loop that carries out the tests of [`skep_monitor::signals::way_in`].
+//! The leader's loop that tests whether visitors can reach the swarm, as [`skep_monitor::signals::way_in`] decides.
 
 use futures_util::future::{BoxFuture, join_all};
 use skep_control::doctor::{ProbedHost, routine};

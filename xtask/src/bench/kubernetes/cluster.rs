@@ -1,4 +1,5 @@
-//! A Kubernetes API with one node, served by skep or by Kubernetes itself, and `kubectl` on that node.
+//! Starts a one-node Kubernetes API for a benchmark, served by skep or by Kubernetes itself, and runs `kubectl` on that
+//! node.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};

@@ -1,4 +1,4 @@
-//! The cost of a write that many clients watch, among few and among many objects of its kind.
+//! Measures the cost of a write that many clients watch, with few and with many other objects of its kind.
 
 use super::cluster::Cluster;
 use crate::bench::Figures;

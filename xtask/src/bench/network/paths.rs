@@ -1,4 +1,5 @@
-//! Cost of requests and streams on different paths.
+//! Measures the cost of requests and TCP streams on different network paths, such as skep's overlay and an imitation of
+//! Docker's routing mesh.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;

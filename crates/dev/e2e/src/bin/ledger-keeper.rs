@@ -1,5 +1,6 @@
-//! The application of the generated owner (`tests/owner/`). It reports its files to the test, and writes rows when the
-//! test asks. Its connection lasts as long as its container, so the test knows which containers overlap.
+//! The test application of the randomized data-loss tests in `tests/owner/`. It reports its files to the test, and
+//! writes rows when the test asks. Its connection lasts as long as its container, so the test knows which containers
+//! run at the same time.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};

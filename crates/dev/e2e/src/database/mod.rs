@@ -1,5 +1,5 @@
-//! A real database with something to lose: Debian's PostgreSQL as a service, under a writer that records every row
-//! whose commit was acknowledged. Any feature that touches tasks, hosts or storage is tried against it:
+//! A fixture that detects data loss: Debian's PostgreSQL runs as a service, with a writer that records every row whose
+//! commit was acknowledged. Any feature that touches tasks, hosts or storage is tried against it:
 //!
 //! ```text
 //! let database = Database::start(&lab, "");

@@ -1,4 +1,4 @@
-//! Property test: a random tree is the same after every path that packs or unpacks it.
+//! Property test: a random file tree is unchanged after each of the operations that pack or unpack it.
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic as a test may")]
 

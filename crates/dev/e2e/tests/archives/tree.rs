@@ -1,4 +1,4 @@
-//! Random trees with everything that a file can have.
+//! Generates random file trees, with every kind of file and attribute.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

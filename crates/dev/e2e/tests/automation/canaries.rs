@@ -1,3 +1,5 @@
+//! Tests of canary releases: when a canary is rolled back, and when it passes.
+
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 

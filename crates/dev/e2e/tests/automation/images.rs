@@ -1,3 +1,5 @@
+//! Tests of automatic image updates, in which a service follows the images that are pushed to a registry.
+
 use skep_e2e::token::TokenRegistry;
 use skep_e2e::{LATER, Lab, Registry, eventually};
 

@@ -1,3 +1,5 @@
+//! Tests of the metrics for replica counts, updates and scheduled runs.
+
 use std::time::SystemTime;
 
 use skep_e2e::Lab;

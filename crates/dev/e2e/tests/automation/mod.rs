@@ -1,4 +1,5 @@
-//! A swarm that runs by itself. The tests deploy the examples of the manual, with shorter times.
+//! Tests of automation, such as schedules, autoscaling and canaries. They deploy the examples of the manual, with
+//! shorter times.
 
 mod canaries;
 mod images;

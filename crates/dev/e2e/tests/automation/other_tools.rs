@@ -1,3 +1,5 @@
+//! Tests that commands written for docker-volume-backup and Ofelia still run after a switch to skep.
+
 use skep_e2e::Lab;
 
 use crate::automation::swarm::{DEPLOY, Swarm};

@@ -1,3 +1,5 @@
+//! Tests of automatic placement: rebalancing when a host returns, affinities, and eviction by priority.
+
 use std::time::Duration;
 
 use skep_e2e::{LATER, Lab, eventually};

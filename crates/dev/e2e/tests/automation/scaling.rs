@@ -1,3 +1,5 @@
+//! Tests of autoscaling by requests, including scaling to zero and waking up.
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 

@@ -1,3 +1,5 @@
+//! Tests of scheduled services: the history of their runs, and exactly one run for each due time while managers fail.
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! PostgreSQL under pgbench, with its data and its write-ahead log in two volumes.
+//! Tests that backups of a busy PostgreSQL are consistent. It runs under pgbench, with its data and its write-ahead log
+//! in two volumes.
 
 use skep_e2e::database::image;
 use skep_e2e::{Following, Lab};

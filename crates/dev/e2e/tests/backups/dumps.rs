@@ -1,4 +1,5 @@
-//! Hooks that hold nothing, and hooks of a user's own for PostgreSQL and MariaDB. The gallery has skep's dumps.
+//! Tests of backup hooks with which a user dumps PostgreSQL and MariaDB, and of hooks that fail or print nothing.
+//! skep's built-in dumps are tested by `scripts/gallery`.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

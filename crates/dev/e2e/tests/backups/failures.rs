@@ -1,4 +1,5 @@
-//! A backup that fails says why, raises an alert, counts for nothing, and leaves the old ones.
+//! Tests of failed backups. A failed backup must say why, raise an alert, not count as a backup, and leave the old
+//! backups alone.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,4 @@
-//! Single files of a snapshot, and the folders and files of a host.
+//! Tests of restoring single files from a snapshot, and of backing up bind-mounted folders and files of a host.
 
 use skep_e2e::Lab;
 

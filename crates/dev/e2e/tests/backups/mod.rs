@@ -1,4 +1,5 @@
-//! Backups of volumes, made and restored by skep's commands. Debian's restic judges their format. Docker has none.
+//! Tests of volume backups, made and restored by skep's commands. Debian's restic checks their format. Docker has no
+//! backups to compare with.
 
 mod database;
 mod dumps;

@@ -1,4 +1,4 @@
-//! Two swarms with one target, and one swarm with two.
+//! Tests of two swarms that share a backup target, of one swarm with two targets, and of a change of the recovery key.
 
 use skep_e2e::Lab;
 

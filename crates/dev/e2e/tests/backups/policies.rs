@@ -1,4 +1,5 @@
-//! A volume keeps its policy whatever happens to its services, and the table says what is protected.
+//! Tests that a volume keeps its backup policy through deploys, scaling and the removal of its services, and that a
+//! lost schedule raises an alert.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,4 @@
-//! A release is undone with its data.
+//! Tests of rolling a release back together with its data, from the backup that was made before its migration.
 
 use skep_e2e::Lab;
 

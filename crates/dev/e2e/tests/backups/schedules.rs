@@ -1,4 +1,4 @@
-//! Backups by a schedule.
+//! Tests of scheduled backups, with their test restores and the removal of old snapshots.
 
 use std::collections::BTreeSet;
 

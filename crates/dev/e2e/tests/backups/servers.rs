@@ -1,4 +1,4 @@
-//! SeaweedFS and OpenSSH on a host of the lab. They end with that host.
+//! Starts SeaweedFS (S3) and OpenSSH as backup targets on a host of the lab. They end with that host.
 
 use skep_e2e::targets::{ACCESS_KEY, PREPARE_SFTP, S3_PORT, SECRET_KEY, bucket_commands, seaweed_script, sshd_config};
 

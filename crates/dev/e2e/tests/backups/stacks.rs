@@ -1,4 +1,5 @@
-//! A stack on two hosts is frozen at one instant, and thawed whatever happens to a daemon.
+//! Tests that the backup of a stack on two hosts freezes it at one instant, and that the stack is thawed whatever
+//! happens to a daemon.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

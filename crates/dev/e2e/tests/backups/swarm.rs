@@ -1,4 +1,4 @@
-//! A lab with a backup target, and questions about its snapshots.
+//! The fixture of the backup tests: a lab with a backup target, and helpers that query its snapshots.
 
 use std::ops::{Deref, DerefMut};
 

@@ -1,4 +1,4 @@
-//! Each kind of target keeps every detail of a volume, and is enough to make the swarm again.
+//! Tests that each kind of backup target keeps every detail of a volume, and is enough to rebuild the swarm.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

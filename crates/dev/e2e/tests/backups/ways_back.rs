@@ -1,4 +1,5 @@
-//! No way back passes newer data over, and none swaps a file under its program.
+//! Tests of returning a volume to an earlier state. Newer data must not be overlooked, and no file may be replaced
+//! while a program has it open.
 
 use skep_e2e::Lab;
 

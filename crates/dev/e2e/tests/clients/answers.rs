@@ -1,4 +1,4 @@
-//! Settings and answers of the engine that are as dockerd's.
+//! Tests that the engine's settings and responses match dockerd's.
 
 use serde_json::{Value, json};
 use skep_e2e::{Following, Lab, SOON, eventually};

@@ -1,4 +1,4 @@
-//! Behaviour that came with Docker 29.
+//! Tests of behaviour that came with Docker 29.
 
 use serde_json::json;
 use skep_e2e::Lab;

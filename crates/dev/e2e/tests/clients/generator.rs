@@ -1,4 +1,4 @@
-//! Makes requests from the variations in `variations.txt`, and sends them.
+//! Generates API requests from the variations in `variations.txt`, and sends them, for the comparison with dockerd.
 
 use serde_json::{Value, json};
 use skep_e2e::Lab;

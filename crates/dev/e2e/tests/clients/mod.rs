@@ -1,4 +1,4 @@
-//! Behaviour that client libraries and tools rely on, and the docker command does not show.
+//! Tests of API behaviour that client libraries and tools rely on, but that the docker CLI does not exercise.
 
 mod answers;
 mod docker_29;

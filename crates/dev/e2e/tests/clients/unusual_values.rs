@@ -1,4 +1,5 @@
-//! Queries and paths that dockerd takes. Bodies are in `variations.txt`.
+//! Tests that skep accepts the unusual query parameters and paths that dockerd accepts. Unusual request bodies are in
+//! `variations.txt`.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Stacks with other clients: the stock CLI, an operator's token, and SSH.
+//! Tests of stacks that are used through other clients: the stock docker CLI, an operator's token, and SSH.
 
 use skep_e2e::shell::Shell;
 

@@ -1,4 +1,4 @@
-//! A task's files stay in use, whatever the project's folder has at the next deploy.
+//! Tests that a deploy keeps the data that tasks have written, whatever the project's folder contains at that time.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

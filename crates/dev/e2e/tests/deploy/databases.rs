@@ -1,4 +1,5 @@
-//! A database server gets no second one beside it, and does not start empty or on outdated data.
+//! Tests that a deploy never starts a second database server on the same data, and never starts a database empty or on
+//! outdated data.
 
 use skep_e2e::busybox_tar;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,5 @@
-//! A failed deploy leaves the stack as it was, a plan is what happens, and secrets have versions.
+//! Tests that a failed deploy leaves the stack as it was, that a deploy does what its plan said, and that a changed
+//! secret replaces only the tasks that use it.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 

@@ -1,4 +1,4 @@
-//! The files and images of a revision reach the nodes, and stay there.
+//! Tests that the files and images of a deploy reach the nodes, and are still there when a rollback needs them.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};

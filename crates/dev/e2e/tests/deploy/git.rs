@@ -1,4 +1,4 @@
-//! Stacks that follow a branch of a repository that the test makes and serves.
+//! Tests of stacks that follow a branch of a repository that the test makes and serves.
 
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;

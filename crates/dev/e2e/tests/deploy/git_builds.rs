@@ -1,4 +1,4 @@
-//! A followed branch whose commits are built, and whose repository has other projects too.
+//! Tests of stacks that follow a git branch whose commits must be built, in a repository that has other projects too.
 
 use crate::deploy::git::{api, commit, serve, tried};
 use crate::deploy::project::{DEPLOY, Project, has, swarm};

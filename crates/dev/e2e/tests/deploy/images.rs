@@ -1,4 +1,4 @@
-//! Images of a stack from a private registry, and images that its services mount.
+//! Tests of stacks whose images come from a private registry, and of services that mount an image.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};

@@ -1,4 +1,4 @@
-//! `skep deploy`: Compose files on a swarm. Docker has none of this. Read first: `project`.
+//! Tests of `skep deploy`, which runs Compose files on a swarm. Docker has no such command. Read first: `project`.
 
 mod clients;
 mod data;

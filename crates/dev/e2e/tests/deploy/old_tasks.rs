@@ -1,4 +1,4 @@
-//! The tasks that a deploy replaces: they answer their open requests and finish their jobs.
+//! Tests that the tasks which a deploy replaces first answer their open requests and finish their jobs.
 
 use skep_e2e::Following;
 

@@ -1,4 +1,5 @@
-//! Previews of a stack: from a folder, from CI and from branches. `week` has one with a real database.
+//! Tests of previews, which are temporary copies of a stack: from a folder, from CI and from branches. `week` tests a
+//! preview with a real database.
 
 use super::git::{commit, serve};
 use super::project::{DEPLOY, Project, has, swarm};

@@ -1,4 +1,5 @@
-//! Releases of a shop with a database and a migration: the order, the result, and the loss of client and leader.
+//! Tests of releasing a shop with a database and a migration: the order of the steps, the result, and what happens when
+//! the client or the leader dies.
 
 use std::net::SocketAddr;
 use std::time::Duration;

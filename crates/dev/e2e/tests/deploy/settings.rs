@@ -1,4 +1,4 @@
-//! Keys of Compose files that Docker's services lack.
+//! Tests of Compose keys that skep supports although Docker's swarm services do not.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 

@@ -1,5 +1,5 @@
-//! A node or a registry that is only slow or busy is not taken for one that lacks the image, and slow work ends
-//! with its client.
+//! Tests of deploys with slow or busy nodes and registries. Slowness must not be mistaken for a missing image, and slow
+//! work must stop when its client leaves.
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tasks that share storage under Compose share a node.
+//! Tests that tasks which would share storage under Compose are placed on the same node.
 
 use crate::deploy::project::{Project, has, swarm};
 

@@ -1,4 +1,4 @@
-//! The templates of `skep new`. busybox stands in for their images, so they are planned, and not run.
+//! Tests of the templates of `skep new`. busybox stands in for their images, so they are planned, and not run.
 
 use super::project::{Project, has, swarm};
 

@@ -1,4 +1,4 @@
-//! The variables of a stack, and the other things that a later deploy must not undo.
+//! Tests of a stack's variables, and of other settings made by hand that a later deploy must not undo.
 
 use super::project::{DEPLOY, Project, has, swarm};
 

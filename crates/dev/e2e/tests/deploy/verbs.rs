@@ -1,4 +1,5 @@
-//! Compose's verbs, where a swarm differs from one host.
+//! Tests of skep's counterparts of `docker compose` commands, such as `stop`, `start` and `run`, in the cases where a
+//! swarm differs from one host.
 
 use skep_e2e::{LATER, eventually};
 

@@ -1,4 +1,5 @@
-//! The same lines under `docker compose` and under `skep`. `SKEP_PROJECT_PEER` names another engine for Compose.
+//! Differential test: runs the same command lines with `docker compose` and with `skep`. `SKEP_PROJECT_PEER` names
+//! another engine for Compose.
 
 use skep_e2e::Lab;
 

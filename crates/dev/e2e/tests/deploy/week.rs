@@ -1,4 +1,5 @@
-//! A week with Debian's Django and PostgreSQL, in which each chore is one command. `browser` has it as forms.
+//! Tests a week of routine work on an application with Debian's Django and PostgreSQL. Each chore must take one
+//! command. The `browser` tests do the same work in the dashboard.
 
 use skep_e2e::database::image;
 use skep_e2e::shell::Shell;

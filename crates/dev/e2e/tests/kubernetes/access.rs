@@ -1,4 +1,5 @@
-//! Roles, the API from inside a pod, refusals, and the manual's example.
+//! Tests of access to the Kubernetes API, with the manual's example: each client, also inside a pod, may do only what
+//! its role allows.
 
 use crate::kubernetes::cluster::Cluster;
 

@@ -1,4 +1,4 @@
-//! The port, tokens and watches.
+//! Tests of the Kubernetes API server itself: its port, tokens and watches.
 
 use serde_json::Value;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,5 @@
-//! Other clients than today's kubectl: SPDY, the WebSockets of libraries, the proxy, and Prometheus.
+//! Tests of Kubernetes clients other than today's kubectl: clients that use SPDY, the WebSockets of client libraries,
+//! the API's proxy, and Prometheus.
 
 use super::cluster::Cluster;
 

@@ -1,4 +1,4 @@
-//! Deletions as kubectl makes them, which waits for their end.
+//! Tests of deleting Kubernetes objects with kubectl: grace periods, orphans and foreground deletion.
 
 use crate::kubernetes::cluster::Cluster;
 

@@ -1,4 +1,5 @@
-//! The drill: a shop comes back on one empty host, as a rehearsal beside production and after the loss of all hosts.
+//! Disaster recovery test: a shop on Kubernetes objects is restored on one empty host. This is done as a rehearsal
+//! while production runs, and after the loss of all hosts.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

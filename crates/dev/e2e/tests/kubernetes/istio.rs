@@ -1,4 +1,5 @@
-//! Istio's kinds on an application like Bookinfo: `page` calls two versions of `reviews`, and one of them `ratings`.
+//! Tests of Istio's resource kinds on an application like Bookinfo: `page` calls two versions of `reviews`, and one
+//! version calls `ratings`.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Pods among so many Services that their network is balanced by maps.
+//! Tests of pods on a network with so many Services that skep balances it with shared nftables maps instead of a chain
+//! for each Service.
 
 use serde_json::json;
 

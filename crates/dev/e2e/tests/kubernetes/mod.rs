@@ -1,4 +1,4 @@
-//! The Kubernetes API, driven by the stock kubectl, Helm and k9s. `./test` installs them.
+//! Tests of the Kubernetes API, driven by the stock kubectl, Helm and k9s. `./test` installs them.
 
 mod access;
 mod acme;

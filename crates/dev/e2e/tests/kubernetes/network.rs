@@ -1,4 +1,4 @@
-//! Services, their names and published ports, and network policies, across hosts.
+//! Tests of Services, their names and published ports, and network policies, across hosts.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, UdpSocket};

@@ -1,4 +1,4 @@
-//! The example of a replicated PostgreSQL, under the faults that a single one must survive.
+//! Tests the example of a replicated PostgreSQL (Patroni) under the same faults that a single PostgreSQL must survive.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Affinity, taints, budgets and `kubectl drain`.
+//! Tests of pod placement: affinity, taints, disruption budgets and `kubectl drain`.
 
 use crate::kubernetes::cluster::Cluster;
 

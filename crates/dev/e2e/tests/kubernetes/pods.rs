@@ -1,4 +1,4 @@
-//! A pod's images, and what it takes from its host.
+//! Tests of pods that depend on their host: pull secrets, host paths, and the restart after a reboot.
 
 use skep_e2e::{Lab, Registry, busybox_tar};
 

@@ -1,6 +1,6 @@
 //! Tests that also pass on a real Kubernetes of one node: `SKEP_E2E_KUBELET=1 ./test portable::`.
 //!
-//! All that is true only of skep stands behind `is_skep`.
+//! Assertions that hold only for skep are guarded by `is_skep`.
 //! docs/contributing/kubernetes-comparison.md lists the differences.
 
 mod access;

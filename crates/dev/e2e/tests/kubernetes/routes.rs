@@ -1,4 +1,4 @@
-//! Ingress and the Gateway API, served by the proxy of every host.
+//! Tests of Ingress and the Gateway API, served by the proxy of every host.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Claims, and a real PostgreSQL as a StatefulSet.
+//! Tests of persistent volume claims, and of a real PostgreSQL as a `StatefulSet`.
 
 use skep_e2e::database::{Database, Fault, image};
 use skep_e2e::{LATER, Lab, eventually};

@@ -1,4 +1,4 @@
-//! Deployments, StatefulSets, jobs, and the two views of one swarm.
+//! Tests of Deployments, `StatefulSet`s and Jobs, and that the Docker and Kubernetes APIs show the same swarm.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Alerts on all channels.
+//! Tests that alerts arrive on every kind of channel.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! The commands, events and metrics of automation and quotas.
+//! Tests of the commands, events and metrics of automation and quotas.
 
 use crate::operations::setup::{CREATE, swarm};
 

@@ -1,4 +1,5 @@
-//! Indirect ways out of an operator's stack: volumes that exist, rollbacks, aliases, errors and the audit log.
+//! Tests that an operator, whose role is limited to a stack, cannot get beyond it indirectly: through existing volumes,
+//! rollbacks, aliases, error messages or the audit log.
 
 use skep_e2e::shell::Shell;
 

@@ -1,4 +1,4 @@
-//! `skep top` in a real terminal, and what all of skep's commands share with docker's.
+//! Tests of `skep top` in a real terminal, and that skep's commands take docker's contexts and formats.
 
 use skep_e2e::Following;
 use skep_e2e::shell::Shell;

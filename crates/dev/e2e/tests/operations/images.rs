@@ -1,4 +1,4 @@
-//! Operators build, load, tag and remove the images of their own stacks.
+//! Tests that operators build, load, tag and remove the images of their own stacks.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Ran, Registry};

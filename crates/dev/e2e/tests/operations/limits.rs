@@ -1,4 +1,4 @@
-//! Limits on the requests of callers with a role.
+//! Tests of limits on the requests of callers with a role.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

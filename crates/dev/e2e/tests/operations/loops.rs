@@ -1,4 +1,4 @@
-//! The leader's loops start again after a panic, and say so.
+//! Tests that each control loop of the leader starts again after a panic, and raises an alert.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! The history of usage, Prometheus and OpenTelemetry.
+//! Tests of the history of usage, Prometheus and OpenTelemetry.
 
 use serde_json::Value;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! The dashboard, roles, metrics, alerts and skep's own commands. Docker has none of them.
+//! Tests of the dashboard, roles, metrics, alerts and skep's own commands. Docker has none of these features.
 
 mod alerts;
 mod automation;

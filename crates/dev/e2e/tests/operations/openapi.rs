@@ -1,4 +1,4 @@
-//! A swarm's answers against `docs/reference/openapi.json`.
+//! Tests that a swarm's API responses match `docs/reference/openapi.json`.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Everything that leaves a host uses the daemon's proxy, and trusts the swarm's private authority.
+//! Tests that every outgoing request of a host uses the daemon's HTTP proxy, and trusts the swarm's private certificate
+//! authority.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! The dashboard's port, and signing in there.
+//! Tests of the dashboard's port, and signing in there.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! Roles as tokens and as the read-only socket.
+//! Tests of what each role may do, both with a token and through the read-only socket.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Shared by these tests: a swarm with an account, and a server that takes alerts and telemetry.
+//! The fixtures of the operations tests: a swarm with an account, and a mock server that receives alerts and telemetry.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

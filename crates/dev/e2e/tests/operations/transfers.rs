@@ -1,4 +1,5 @@
-//! `skep volume import`, `export`, `copy` and `rename`, through the manager node1 to itself and to the worker node2.
+//! Tests of `skep volume import`, `export`, `copy` and `rename`. The requests go to the manager node1, for data on
+//! node1 itself and on the worker node2.
 
 use skep_e2e::shell::Shell;
 

@@ -1,4 +1,5 @@
-//! `skep volume`, by each role. The tests of homes and moves themselves are in other binaries.
+//! Tests of which `skep volume` commands each role may use. The placement and moves of volumes are tested in
+//! `volume_homes`.
 
 use crate::operations::setup::{CREATE, swarm};
 

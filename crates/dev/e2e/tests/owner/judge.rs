@@ -1,4 +1,5 @@
-//! The six rules of `docs/reference/databases.md`, over what containers see and commands print. No I/O.
+//! The test oracle: checks what containers see and what commands print against the six rules of
+//! `docs/reference/databases.md`. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,5 @@
-//! A generated owner does at random what owners do, with the real clients, and must never lose data by it.
+//! Randomized test for data loss. A simulated owner of a swarm takes random everyday actions with the real clients, and
+//! must never lose data by them.
 //!
 //! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`player`] acts it in a [`world`], where every
 //! container reports to the [`witness`], and the [`judge`] holds the reports against the six rules. How to search,

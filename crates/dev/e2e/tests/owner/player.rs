@@ -1,4 +1,5 @@
-//! The owner's routines, of which actions are made: deploying, taking a risk, and checking that all is well.
+//! The routines from which the simulated owner's actions are built: deploying, making a risky change, and checking that
+//! all is well.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The owner's project: services with every kind of mount, as a Compose file, docker commands or manifests. No I/O.
+//! The project that the simulated owner deploys: services with every kind of mount, written as a Compose file, docker
+//! commands or Kubernetes manifests. This module does no I/O.
 
 use std::fmt;
 

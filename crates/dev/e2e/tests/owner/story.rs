@@ -1,4 +1,5 @@
-//! A story is a project and its owner's steps. It is generated from a seed, written as one line, and made smaller.
+//! A *story* is one random test case: a project and the steps that its owner takes. It is generated from a seed, can be
+//! written as one line, and is shrunk when it fails.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! Talks to the `ledger-keeper` in every container, from its start, and passes what it finds to the judge.
+//! Observes the data that each container sees. It talks to the test program `ledger-keeper` in every container from the
+//! container's start, and passes the findings to the module `judge`.
 //!
 //! The connections do not go through skep. So a task that runs for a moment on the wrong copy is noticed too.
 

@@ -1,4 +1,5 @@
-//! The lab of a story: a manager, two workers and a laptop. It runs the owner's commands, and keeps their transcript.
+//! The lab in which a random test case runs: a manager, two workers and a laptop. It runs the simulated owner's
+//! commands, and keeps a transcript of them.
 
 use std::cell::RefCell;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! Pods while daemons and hosts die.
+//! Tests of pods while daemons and hosts die.
 
 use skep_e2e::shell::Shell;
 

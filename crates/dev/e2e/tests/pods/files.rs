@@ -1,4 +1,4 @@
-//! The examples of the manual, with the stock CLI and with `skep deploy`.
+//! Tests the manual's examples of tasks with several containers, with the stock docker CLI and with `skep deploy`.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Order, restarts, probes and hooks, by the labels of the stock CLI.
+//! Tests the start order, restarts, probes and hooks of a task's containers. They are configured by labels, with the
+//! stock docker CLI.
 
 use super::{CREATE, STATES, TEMPLATE, swarm};
 

@@ -1,4 +1,5 @@
-//! Tasks with several containers, probes and hooks. dockerd has none of it, so the tests have no peer.
+//! Tests of tasks with several containers, probes and hooks. dockerd has none of these features, so the tests run only
+//! against skep.
 
 mod faults;
 mod files;

@@ -1,4 +1,5 @@
-//! Orders from pebble, the test server of Let's Encrypt. Its name server gives every name the third host's address.
+//! Tests of ordering certificates from pebble, the test server of Let's Encrypt. Its name server resolves every name to
+//! the third host.
 
 use skep_e2e::{Following, LATER, eventually};
 

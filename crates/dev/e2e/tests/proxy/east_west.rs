@@ -1,4 +1,4 @@
-//! Calls between services through the proxies.
+//! Tests of calls between services through the proxies.
 
 use skep_e2e::Following;
 

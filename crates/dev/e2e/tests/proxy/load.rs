@@ -1,4 +1,4 @@
-//! No request is lost while services change and hosts die.
+//! Tests that no request is lost while services change and hosts die.
 
 use std::time::Duration;
 

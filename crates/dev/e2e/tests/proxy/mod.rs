@@ -1,4 +1,4 @@
-//! The built-in proxy. dockerd has none, so the peer of these tests is Traefik.
+//! Tests of the built-in proxy. dockerd has no proxy, so these tests compare it with Traefik.
 
 mod acme;
 mod east_west;

@@ -1,4 +1,5 @@
-//! When the proxy listens, who goes first, and what users are told.
+//! Tests of when the proxy opens its ports and gives them up, and of how wrong labels and a blocking firewall are
+//! reported.
 
 use skep_e2e::Following;
 

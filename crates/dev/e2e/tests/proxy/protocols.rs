@@ -1,4 +1,4 @@
-//! Malformed requests, other protocols, balancing, logs and metrics.
+//! Tests of malformed requests, other protocols, balancing, logs and metrics.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,4 @@
-//! Traffic goes on while daemons restart, die or are replaced by another build.
+//! Tests that traffic goes on while daemons restart, die or are replaced by another build.
 
 use std::io::{Read, Write};
 use std::net::{Ipv6Addr, SocketAddr, TcpStream, UdpSocket};

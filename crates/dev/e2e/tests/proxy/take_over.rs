@@ -1,4 +1,4 @@
-//! Moving from the real Traefik, and the labels of plain containers.
+//! Tests of moving from a real Traefik to the built-in proxy, and of routes from the labels of plain containers.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

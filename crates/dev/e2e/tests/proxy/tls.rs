@@ -1,4 +1,4 @@
-//! Certificates that no ACME server issues, client certificates, and TLS to servers.
+//! Tests of certificates that no ACME server issues, client certificates, and TLS to servers.
 
 use skep_e2e::Following;
 

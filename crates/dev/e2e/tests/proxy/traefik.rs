@@ -1,5 +1,5 @@
-//! The requests of `cases.txt` on the services of `stack.yml`. Traefik v3 reads the same swarm, and every line of
-//! each answer must equal its own: status, headers, and the request as the application saw it.
+//! Differential test against Traefik v3, which reads the same swarm. The requests of `cases.txt` go to the services of
+//! `stack.yml`, and both proxies must give the same status and headers, and pass the same request to the application.
 
 use std::collections::BTreeSet;
 

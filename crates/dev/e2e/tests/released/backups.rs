@@ -1,4 +1,4 @@
-//! Backup targets that releases have written.
+//! Tests that this build can recover from, restore from and add to the backups that earlier releases have written.
 
 use skep_e2e::{LATER, Lab, eventually};
 

@@ -1,4 +1,4 @@
-//! Services and containers go on running through an upgrade.
+//! Tests that services and containers go on running through an upgrade.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! This build replaces released ones in a swarm, host by host. The tests need the released programs, and fail without.
+//! Upgrade tests: this build replaces a released build in a running swarm, host by host. The tests need the released
+//! binaries, and fail without them.
 
 mod backups;
 mod containers;

@@ -1,4 +1,5 @@
-//! Accounts, tokens, sessions, settings and certificates, which released builds keep in hidden secrets and labels.
+//! Tests that an upgrade keeps accounts, tokens, sessions, settings and certificates. Released builds store them in
+//! hidden secrets and labels.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

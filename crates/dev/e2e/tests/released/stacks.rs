@@ -1,4 +1,5 @@
-//! Stacks of releases. 0.2.0 brought a project's writable folders up to date at every start of a task.
+//! Tests that stacks which an earlier release has deployed survive an upgrade. Release 0.2.0 needs special care: it
+//! updated a project's writable folders at every start of a task.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

@@ -1,4 +1,4 @@
-//! The timeline and the logs in a swarm that is being upgraded.
+//! Tests of the timeline and the logs in a swarm that is being upgraded.
 
 use skep_e2e::shell::Shell;
 

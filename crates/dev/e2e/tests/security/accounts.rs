@@ -1,4 +1,4 @@
-//! One-time codes, made by oathtool, and sessions.
+//! Tests of account security: two-factor codes, which oathtool generates, and the listing and revoking of sessions.
 
 use serde_json::{Value, json};
 use skep_e2e::shell::Shell;

@@ -1,6 +1,7 @@
-//! Images and containers that try the ways of published faults in other engines: see docs/contributing/advisories.md.
+//! Tests in which images and containers try the attacks that were published for other container engines: see
+//! docs/contributing/advisories.md.
 //!
-//! Each aims at the folder `outside`, which the test has made on the host, and which must stay as it is.
+//! Each attack aims at the folder `outside`, which the test has made on the host, and which must stay as it is.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, busybox_tar};

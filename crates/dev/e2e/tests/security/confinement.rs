@@ -1,4 +1,5 @@
-//! User namespaces, and the streams of execs.
+//! Tests of how containers are confined: they get user namespaces, and no exec gets the host's `/dev/null` as one of
+//! its streams.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 use crate::kubernetes::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! `skep doctor --swarm`.
+//! Tests that `skep doctor --swarm` reports everything that the swarm exposes, such as a database's port.
 
 use crate::deploy::project::{Project, has};
 use crate::operations::setup::swarm;

@@ -1,4 +1,5 @@
-//! Guards that must not fail open: passwords of sites, names in a project's folder, and the tokens of leavers.
+//! Tests of protections that must not fail open: the password of a site, the resolution of names in a project's folder,
+//! and the tokens of a removed account.
 
 use skep_e2e::Following;
 

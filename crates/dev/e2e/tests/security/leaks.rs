@@ -1,4 +1,5 @@
-//! Plants secrets in every way, lets their users fail, and searches all that the lesser roles can read.
+//! Tests that secrets do not leak. It plants secrets in every possible way, makes the services that use them fail, and
+//! searches everything that roles other than admin can read.
 //!
 //! The routes are those of `routes.txt`, which a unit test keeps complete, and those of Kubernetes' discovery.
 

@@ -1,4 +1,5 @@
-//! Safety on the open internet. AppArmor needs a real kernel, and is in `scripts/vm/check-confinement`.
+//! Security tests for a swarm on the open internet. AppArmor needs a real kernel, so it is tested by
+//! `scripts/vm/check-confinement`.
 
 mod accounts;
 mod advisories;

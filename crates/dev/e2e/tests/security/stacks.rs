@@ -1,4 +1,5 @@
-//! An operator's images and user namespaces.
+//! Tests that the operator of one stack cannot get another stack's images, and cannot gain capabilities through a user
+//! namespace.
 
 use skep_e2e::Registry;
 

@@ -1,4 +1,4 @@
-//! Hosts with another processor, and hosts inside a user namespace.
+//! Tests of unusual hosts: hosts with another processor architecture, and hosts inside a user namespace.
 
 use std::os::unix::fs::PermissionsExt;
 

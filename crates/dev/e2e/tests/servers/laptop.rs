@@ -1,4 +1,5 @@
-//! Deploys through the dashboard's port: signing in, and the bytes that are sent.
+//! Tests of deploys from a laptop through the dashboard's port: signing in, and sending only the files that the manager
+//! lacks.
 
 use serde_json::Value;
 

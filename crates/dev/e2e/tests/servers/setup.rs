@@ -1,4 +1,4 @@
-//! `skep setup`.
+//! Tests of `skep setup`.
 
 use std::sync::atomic::Ordering;
 

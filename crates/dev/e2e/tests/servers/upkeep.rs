@@ -1,4 +1,4 @@
-//! Upkeep from the laptop: reboots, the replacement of a dead server, and the end of a setup.
+//! Tests of upkeep from the laptop: reboots, the replacement of a dead server, and the end of a setup.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, eventually};

@@ -1,4 +1,4 @@
-//! Alerts arrive in chats, once for an outage, and not for ordinary work.
+//! Tests that alerts arrive in chats once for each outage, and that ordinary work raises no alert.
 
 use std::time::{Duration, Instant};
 

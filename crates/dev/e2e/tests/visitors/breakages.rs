@@ -1,4 +1,4 @@
-//! An application is broken in many ways. `explain`, the lists and the alerts must all name the cause.
+//! Breaks an application in many ways, and tests that `explain`, the lists and the alerts all name the cause.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Projects that work under Compose deploy: clusters, programs that exit until their database answers, and one-shots.
+//! Tests that projects which work under Compose also deploy on skep: clusters, programs that exit until their database
+//! answers, and one-shot services.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

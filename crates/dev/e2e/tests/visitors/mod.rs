@@ -1,4 +1,5 @@
-//! Green means that visitors are served, and the timeline knows what happened. Read first: `site`.
+//! Tests that a service is shown as healthy only if its visitors are served, and that the timeline records what
+//! happened. Read first: `site`.
 
 mod alerts;
 mod breakages;

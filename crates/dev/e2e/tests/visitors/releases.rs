@@ -1,5 +1,6 @@
-//! A release proves itself before the old one goes, and a domain has one owner. There is one test for each way by which
-//! the leader learns of a fault. The cases are in `sim/tests/compose/releases.rs`.
+//! Tests that the old release is stopped only after the new release has served requests, and that a domain has one
+//! owner. There is one test for each way in which the leader learns of a fault. The detailed cases are in
+//! `sim/tests/compose/releases.rs`.
 
 use super::site::{in_time, swarm, visit};
 use crate::deploy::project::{DEPLOY, Project, has};

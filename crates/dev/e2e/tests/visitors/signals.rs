@@ -1,4 +1,5 @@
-//! Real measurements reach the signals. The simulator's tests in `compose::faults` have the rules and the slow faults.
+//! Tests that real measurements, such as the kernel's counters, reach the health signals that skep reports. The rules
+//! for those signals, and faults that develop slowly, are tested in the simulator's `compose::faults`.
 
 use skep_e2e::Following;
 use skep_e2e::shell::Shell;

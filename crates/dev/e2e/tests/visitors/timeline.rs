@@ -1,4 +1,4 @@
-//! The timeline and the logs of tasks that are gone.
+//! Tests of the timeline and the logs of tasks that are gone.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 use crate::operations::setup;

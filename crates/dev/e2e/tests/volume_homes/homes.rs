@@ -1,4 +1,5 @@
-//! A task goes to its data or waits for it, and starts empty only at a user's command.
+//! Tests that a task runs on the node that has its volume's data, or waits for that node. It starts with an empty
+//! volume only at a user's command.
 
 use skep_e2e::{LATER, eventually};
 

@@ -1,4 +1,5 @@
-//! A service's volume has a home, and moves only with its data. Docker has none of this.
+//! Tests of volume *homes*. A home is the node that has the data of a service's volume, and it changes only when the
+//! data is moved. Docker has no such feature.
 
 mod homes;
 mod moves;

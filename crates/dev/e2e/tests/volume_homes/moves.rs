@@ -1,4 +1,5 @@
-//! Data follows its tasks, and any failure on the way leaves one whole copy in use.
+//! Tests of moving a volume's data to another node together with its tasks. Any failure on the way must leave one
+//! complete copy in use.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

@@ -1,4 +1,4 @@
-//! The nodes are asked for a task's data before anything is created.
+//! Tests that the nodes are searched for a task's existing data before an empty volume is created.
 
 use crate::volume_homes::swarm::Swarm;
 

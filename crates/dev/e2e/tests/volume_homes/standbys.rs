@@ -1,4 +1,5 @@
-//! A standby is a whole earlier state of all volumes of its group, and takes over only when it may.
+//! Tests of standbys, which are regularly updated copies of volumes on a second node. A standby must always be a
+//! complete earlier state of the volumes that belong together, and take over only when it is allowed to.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! A lab whose services run on its workers, and questions about their volumes.
+//! The fixture of the volume tests: a lab whose services run on its workers, and helpers that query their volumes.
 
 use std::ops::Deref;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Hosts without DRBD refuse a second copy. The tests of working copies need virtual machines.
+//! Tests that hosts without DRBD refuse a replicated volume. The tests of working replication need virtual machines.
 
 use crate::volume_homes::swarm::Swarm;
 

@@ -1,4 +1,4 @@
-//! Data that a command removes or replaces can be had back.
+//! Tests that volume data which a command has removed or replaced can be brought back.
 
 use crate::volume_homes::swarm::Swarm;
 

@@ -1,4 +1,5 @@
-//! Plain containers beside a service's data: tools work, second servers do not, and other hosts name the home.
+//! Tests of plain containers that mount a service's volume. Tools may use it, a second server is refused, and on other
+//! hosts the error names the node that has the data.
 
 use crate::volume_homes::swarm::Swarm;
 

@@ -1,4 +1,4 @@
-//! The promises of each kind of automation, across changes of leader and with clocks that disagree.
+//! Tests that each kind of automation keeps its guarantees across changes of leader and with clocks that disagree.
 
 use std::collections::BTreeSet;
 

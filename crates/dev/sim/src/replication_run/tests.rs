@@ -1,3 +1,5 @@
+//! Tests that replicated volumes lose no write, under random faults and in scripted failures of hosts, links and disks.
+
 use skep_model::resource::Resource;
 use skep_store::Batch;
 

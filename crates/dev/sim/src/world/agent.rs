@@ -1,4 +1,5 @@
-//! Simulated agent loop: assignments in, effects out, results back (after `agent_loop/worker.rs`).
+//! Simulates a node's agent loop, which takes the leader's assignments, has the engine carry them out, and reports the
+//! results (modelled on `agent_loop/worker.rs`).
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! The surroundings of automation: clients' load and its readings (after `agent_loop/load.rs`), and a registry with the
-//! leader's loop that follows it (after `deployer/src/image_updates.rs`). They exist only in runs of their own.
+//! Simulates the inputs of automation: clients' load and the hosts' readings of it (modelled on `agent_loop/load.rs`),
+//! and a registry with the leader's loop that polls it (modelled on `deployer/src/image_updates.rs`). Only the
+//! automation runs use them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

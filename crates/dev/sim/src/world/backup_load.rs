@@ -1,4 +1,4 @@
-//! Random load and faults for backups, restores and standbys.
+//! Generates the simulation's random requests and faults for backups, restores and standbys.
 
 use skep_access::Selection;
 use skep_model::backup::BackupTarget;

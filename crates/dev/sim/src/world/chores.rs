@@ -1,5 +1,6 @@
-//! The managers' chores beside tasks: certificates for routes, samples, alerts, and the conversion of the state. They
-//! run in some of the random worlds, and have dice of their own.
+//! Simulates the managers' background work apart from tasks: certificates for routes, metric samples, alerts, and the
+//! conversion of the state to a newer format. This work runs in some of the random worlds, and has its own random
+//! number generator.
 
 mod certificates;
 mod monitoring;

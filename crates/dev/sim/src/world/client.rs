@@ -1,4 +1,4 @@
-//! Users: their requests to any manager, and the answers that they receive.
+//! Simulated users: their requests to any manager, and the answers that they receive.
 
 mod batches;
 

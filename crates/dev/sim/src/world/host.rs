@@ -1,4 +1,4 @@
-//! A host: its clock, its daemon, and the state that survives each kind of crash.
+//! A simulated host: its clock, its daemon, and the state that survives each kind of crash.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

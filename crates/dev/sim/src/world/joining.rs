@@ -1,5 +1,5 @@
-//! Hosts that leave, are removed and join again (after `skep-node`'s `lifecycle.rs` and `Member::leave`). A host that
-//! joins again is another node.
+//! Hosts that leave, are removed and join again (modelled on `skep-node`'s `lifecycle.rs` and `Member::leave`). A host
+//! that joins again is another node.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Requests to the Kubernetes API. They pass the real verbs and the real door.
+//! Simulated kubectl requests. They go through the real code of the Kubernetes API and the real access control.
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::User;

@@ -1,5 +1,5 @@
-//! Simulated leadership (after `manager/leader.rs`): one value, created on election and dropped with leadership. One
-//! loop writes the agents' reports and the decisions of `control`, one batch of the log at a time.
+//! Simulated leadership (modelled on `manager/leader.rs`): one value, created on election and dropped with leadership.
+//! One loop writes the agents' reports and the decisions of `control`, one batch of the log at a time.
 
 use std::time::Duration;
 

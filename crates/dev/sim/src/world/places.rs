@@ -1,5 +1,5 @@
 //! Containers that are not tasks, on networks of the swarm (`docker run --network`). Their daemons ask the leader for
-//! an address before they start, and later correct the swarm's record of them (after `skep-node`'s `host.rs`,
+//! an address before they start, and later correct the swarm's record of them (modelled on `skep-node`'s `host.rs`,
 //! `attachments.rs` and `manager/attach.rs`).
 //!
 //! A manager answers from its own view, which may be outdated. A view that a quorum confirmed may be outdated as well

@@ -1,5 +1,6 @@
-//! Changes of managers: promotions, demotions and their unfinished steps, on the leader (after `manager/roles.rs`) and
-//! on the node concerned (after `member.rs`). A manager votes only while its node's object says so.
+//! Changes of managers: promotions, demotions and their unfinished steps, on the leader (modelled on
+//! `manager/roles.rs`) and on the node concerned (modelled on `member.rs`). A manager votes only while its node's
+//! object says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The agent's session with the leader (after `agent_loop/session.rs`). `skep_agent::search` decides whom it asks, and
-//! `skep_agent::session` when it sends heartbeats and gives up a leader.
+//! The agent's session with the leader (modelled on `agent_loop/session.rs`). `skep_agent::search` decides whom it
+//! asks, and `skep_agent::session` when it sends heartbeats and gives up a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

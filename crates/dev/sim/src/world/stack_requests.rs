@@ -1,4 +1,5 @@
-//! Users' requests about the stack `shop`. The real `admit` makes their revisions, and `preview` their plans.
+//! Simulated users' requests about the stack `shop`. The real `admit` makes their revisions, and the real `preview`
+//! their plans.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Load and faults for volumes with a home: services that have them, requests that make them move, and faults that are
-//! aimed at one moment of a move. Random faults would seldom hit a moment that lasts a few milliseconds.
+//! Random load and faults for services' volumes: services that have volumes, requests that make them move to another
+//! node, and faults that are aimed at one moment of a move. Random faults would seldom hit a moment that lasts a few
+//! milliseconds.
 
 use std::time::Duration;
 

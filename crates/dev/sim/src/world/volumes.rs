@@ -1,10 +1,10 @@
-//! The hosts' side of volumes with a home (after `skep-node`'s `volumes/`): they report their disks, and take the steps
-//! that `skep_agent::volumes` decides.
+//! Simulates how hosts handle services' volumes (modelled on `skep-node`'s `volumes/`). The hosts report their disks,
+//! and take the steps that `skep_agent::volumes` decides.
 //!
-//! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a
-//! move, and `mirroring` those of a standby. `jobs` and its `children` back up to a `target` and restore from it, with
-//! the `freezer`. `records`, `runs` and `replacements` follow the leader's records in the log. All of them show the
-//! invariants their `events`. `blocks` has the copies of replicated volumes.
+//! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a move,
+//! and `mirroring` those of a standby. `jobs` and its `children` back up to a `target` and restore from it, with the
+//! `freezer`. `records`, `runs` and `replacements` follow the leader's records in the log. All of them report `events`
+//! to the invariants. `blocks` has the copies of replicated volumes.
 
 mod blocks;
 mod children;

@@ -1,5 +1,5 @@
-//! Sessions' messages, and their transport: an ordered stream per direction, as with TCP. A message on a cut wire waits
-//! and is resent; it is lost only with its stream.
+//! The messages between agents and the leader, and their simulated transport: an ordered stream per direction, as with
+//! TCP. A message on a cut link waits and is resent; it is lost only with its stream.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! In a swarm at rest, the plan, the deploy, the lists, `explain` and kubectl agree on a service's tasks and health.
+//! Tests that all views of a settled swarm agree on a service's tasks and health: the plan, the deploy, the lists,
+//! `explain` and kubectl.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -1,5 +1,6 @@
-//! A change that would start a second database server, or part a path from its data, is refused and names the way on.
-//! The lab tests in `deploy::data`, `deploy::databases` and `volume_homes::undo` follow such ways with real files.
+//! Tests that a deploy is refused if it would start a second database server or separate a mount path from its data,
+//! and that the refusal says how to go on. The lab tests in `deploy::data`, `deploy::databases` and
+//! `volume_homes::undo` follow that advice with real files.
 
 use serde_json::{Value, json};
 use skep_access::{Consent, Denied, Intent, RegistryAuthFrom, Reply, StackRollback};

@@ -1,5 +1,5 @@
-//! Faults of a shop's first year. Each must raise an alert, and `explain` must name its cause first. The lab tests in
-//! `visitors::signals` show that real measurements reach these decisions.
+//! Tests the faults that a web shop meets in its first year. Each fault must raise an alert, and `explain` must name
+//! its cause first. The lab tests in `visitors::signals` show that real measurements reach these decisions.
 
 use std::time::Duration;
 

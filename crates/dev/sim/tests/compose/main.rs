@@ -1,4 +1,5 @@
-//! Takes Compose files through the whole pure core: the loader, the door, the plan, the leader and what users read.
+//! Tests that take Compose files through all of skep's decision code, without I/O: the loader, access control, the
+//! plan, the leader, and the texts that users read.
 
 mod census;
 mod cost;

@@ -1,5 +1,6 @@
-//! A release proves itself before the old one goes. The lab tests in `visitors::releases` show that the answers of real
-//! tasks, their listeners and the proxy's counts reach these decisions.
+//! Tests that the old release is stopped only after the new release has served requests. The lab tests in
+//! `visitors::releases` show that the answers of real tasks, their listeners and the proxy's counts reach these
+//! decisions.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! A swarm in memory whose hosts do at once what they are told. Tasks of the image `broken` fail, and those of
-//! `one-shot` exit with 0. The image `postgres` has a `VOLUME`.
+//! A test fixture: a swarm in memory whose hosts do at once what they are told. Tasks of the image `broken` fail, and
+//! those of `one-shot` exit with 0. The image `postgres` has a `VOLUME`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

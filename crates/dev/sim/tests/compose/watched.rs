@@ -1,4 +1,5 @@
-//! A shop on three hosts in memory, with everything by which the leader watches it. A test changes the [`Conditions`].
+//! A test fixture: a shop on three hosts in memory, with all of the leader's monitoring. A test causes a fault by
+//! changing the [`Conditions`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The swarm in memory with web servers, their visitors and the leader's checks of both.
+//! A test fixture: the swarm in memory, with simulated web servers, their visitors and the leader's checks of both.
 //!
 //! The variables of a task of [`IMAGE`] say how it behaves:
 //!

@@ -1,4 +1,4 @@
-//! `skep backup files` and `cat`.
+//! `skep backup files` and `cat`: list the files in a backup snapshot, and print one of them.
 
 use std::io::Write;
 

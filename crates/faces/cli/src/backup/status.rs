@@ -1,4 +1,4 @@
-//! `skep backup status`.
+//! `skep backup status`: prints a table of how well the swarm's data is backed up.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Asks git which of a project's files it tracks and which it ignores. That tells edits from data.
+//! Asks git which of a project's files it tracks and which it ignores. A deploy uses the answer to tell files that the
+//! user edits from data that an application has written.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! The connection to a host, on which `skep provision` answers requests.
+//! The SSH connection to one server. It runs `skep provision` there, which answers this client's requests.
 
 use std::io::IsTerminal;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The trials with which `skep setup` ends: the web ports from this machine, and a name on each host.
+//! The final checks of `skep setup`: whether this machine reaches the servers' web ports, and whether each server can
+//! resolve a DNS name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

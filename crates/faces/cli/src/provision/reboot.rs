@@ -1,5 +1,5 @@
-//! `skep node reboot`: reboots servers one by one over SSH, and waits for the swarm after each. It drains none, so no
-//! data moves.
+//! `skep node reboot`: reboots servers one by one over SSH, and waits for the swarm after each. It does not drain the
+//! servers, so no data moves.
 
 use std::time::{Duration, Instant};
 

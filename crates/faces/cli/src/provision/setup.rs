@@ -1,4 +1,4 @@
-//! `skep setup`: from hosts with only SSH to a swarm that this machine talks to.
+//! `skep setup`: turns servers that have only SSH into a swarm, and connects this machine to that swarm.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

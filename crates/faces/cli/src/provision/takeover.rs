@@ -1,4 +1,5 @@
-//! `skep takeover`: finds the hosts and the stage that an earlier attempt has reached, and goes on from there.
+//! `skep takeover`: replaces Docker with skep on running servers. This file finds the hosts and the stage that an
+//! earlier attempt has reached, and goes on from there.
 
 mod back;
 mod forward;

@@ -1,4 +1,5 @@
-//! Finds a Traefik, and reads its container through the API, on whichever node it runs.
+//! Finds a running Traefik in the swarm, and reads its container's settings and files through the API, on whichever
+//! node it runs.
 
 use std::io::Read;
 

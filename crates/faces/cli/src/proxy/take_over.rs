@@ -1,4 +1,5 @@
-//! `skep proxy take-over`: shows the plan of [`skep_traefik`], and moves the ports stage by stage.
+//! `skep proxy take-over`: replaces a running Traefik with the built-in proxy. It shows the plan that [`skep_traefik`]
+//! makes, and moves the ports stage by stage.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -1,4 +1,5 @@
-//! Prints the output of a scheduled run: its task's log, or else the end that the history keeps.
+//! Prints the output of a scheduled run. It comes from the task's log, or else from the last lines that the schedule's
+//! history keeps.
 
 use std::io;
 

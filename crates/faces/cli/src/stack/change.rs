@@ -1,4 +1,5 @@
-//! A change of a stack, whether from files, from git or by a rollback: its plan, its request, and the wait for its end.
+//! Submits a change of a stack, whether it comes from files, from git or from a rollback: prints its plan, sends the
+//! request, and waits until the rollout ends.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Sends a daemon the contents of files that it lacks (docs/contributing/adr/0048).
+//! Uploads a project's files to the daemon, but only those whose content the daemon does not have yet (ADR 0048).
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! The progress of builds and rollouts on standard error: rows that are drawn over on a terminal, lines elsewhere.
+//! Shows the progress of builds and rollouts on standard error. On a terminal the rows are redrawn in place; elsewhere
+//! each change is a new line.
 
 use std::io;
 use std::time::{Duration, Instant};

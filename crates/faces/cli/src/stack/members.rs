@@ -1,4 +1,4 @@
-//! Finds a stack's services by their short names, and their tasks.
+//! Finds a stack's services by their short names, such as `web`, and finds their tasks and containers.
 
 use anyhow::{Context, ensure};
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Decides what a watcher shows of a rollout's messages. Times are seconds since the watching began.
+//! Turns the progress messages of a rollout into the rows and lines that the user sees. Times are in seconds since the
+//! client began to watch.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The verbs of `docker compose`, for the stack of the project in this folder.
+//! The counterparts of `docker compose` commands, such as `stop`, `exec` and `down`. They act on the stack of the
+//! project in the current folder.
 
 mod copy;
 mod down;

@@ -1,4 +1,5 @@
-//! Watches the rollout of a revision until it ends. The leader deploys, so losing the watcher changes nothing.
+//! Follows the rollout of a deploy until it ends. The swarm's leader carries the deploy out, so it goes on if this
+//! client disconnects.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Plans, failures and stacks as lines for people.
+//! Formats a deploy's plan, its failures and a stack's details as text for the terminal.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! `skep top`. `state` turns keys and news into effects, `pages` and `screen` turn the state into lines, and `requests`
-//! talks to the daemon. This file joins them to the terminal.
+//! `skep top`: a full-screen, live view of the swarm in the terminal.
+//!
+//! `state` turns key presses and responses into effects, `pages` and `screen` turn the state into lines, and `requests`
+//! talks to the daemon. This file connects them to the terminal.
 
 mod details;
 mod pages;

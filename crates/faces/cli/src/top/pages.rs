@@ -1,4 +1,5 @@
-//! The pages, and the rows of those that come from the overview.
+//! The pages of `skep top`, with their titles, columns and actions. It also builds the rows of the pages whose data is
+//! in the live overview that the daemon streams.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The requests of `skep top`. Their results come back as [`News`].
+//! The API requests that `skep top` sends. Their results come back as [`News`] messages.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

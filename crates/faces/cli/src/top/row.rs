@@ -1,4 +1,4 @@
-//! A row of a page, the object that it stands for, and the text of its numbers.
+//! A table row of `skep top`: its cells, the object that it stands for, and the formatting of its numbers.
 
 use skep_model::usage::Usage;
 

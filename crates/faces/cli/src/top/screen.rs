@@ -1,4 +1,5 @@
-//! Lays the state out as the lines of a screen. Every text passes through [`fit`], which makes it plain.
+//! Lays out the state of `skep top` as the lines of a screen. Every text passes through [`fit`], which removes escape
+//! codes.
 
 use crossterm::style::{StyledContent, Stylize};
 use skep_model::automation::Feature;

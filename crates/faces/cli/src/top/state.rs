@@ -1,4 +1,4 @@
-//! The state of `skep top`, and how keys and news change it. It has no I/O.
+//! The state of `skep top`, and how key presses and the daemon's responses change it. This module does no I/O.
 
 use std::collections::VecDeque;
 

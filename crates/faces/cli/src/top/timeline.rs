@@ -1,4 +1,4 @@
-//! Loads the timeline, and turns its entries into rows.
+//! The timeline page of `skep top`: loads the swarm's recent events, and turns them into rows.
 
 use std::time::Duration;
 

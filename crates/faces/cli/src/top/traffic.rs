@@ -1,4 +1,4 @@
-//! The requests, errors and latency of services and their routes, as cells and rows.
+//! Formats the requests, errors and latency of services and their routes as cells and rows of `skep top`.
 
 use skep_model::overview::{Overview, Tone, each};
 use skep_model::usage::RequestCounts;

@@ -1,4 +1,4 @@
-//! The file of an upgrade, on the client's machine.
+//! Reads the file with the new release that an upgrade installs, on the client's machine.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

@@ -1,4 +1,4 @@
-//! One host of an upgrade, and the requests that the manager forwards to it.
+//! The client's handle of one host during an upgrade. Its requests go to the manager, which forwards them to that host.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Follows a move until it has ended.
+//! Follows the move of a volume to another node until it has ended.
 
 use anyhow::{Context, anyhow};
 use skep_model::overview::VolumeRow;

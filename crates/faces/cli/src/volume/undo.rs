@@ -1,4 +1,5 @@
-//! `skep volume undo`, the one way back to any earlier state, and the wait of `purge`.
+//! `skep volume undo`, which returns a volume to an earlier state, from a snapshot or from a copy that was kept. The
+//! wait for the end of a `purge` is here, too.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Volumes and their backups as cells of a table and as lines of text, for `skep volume` and `skep top`.
+//! Formats volumes and their backups as table cells and lines of text, for `skep volume` and `skep top`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

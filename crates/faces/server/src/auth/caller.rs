@@ -1,4 +1,5 @@
-//! The sender of a request, and for how long it keeps its role.
+//! The authenticated caller of a request: its credential and role. This module also tells a long request when the
+//! credential has ended or the role has changed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Finds out who sends a request: by token, session, password or single sign-on. `gate` decides what they may do.
+//! Authentication: identifies the caller of a request by token, session, password or single sign-on. The module `gate`
+//! then decides what the caller may do.
 
 mod caller;
 pub(crate) mod last_use;

@@ -1,8 +1,8 @@
-//! Sessions of the dashboard. They are signed, so they are valid on every manager, and one can sign in
-//! while the swarm has no leader.
+//! Sessions of the dashboard. They are signed, so they are valid on every manager, and a user can sign in while the
+//! swarm has no leader.
 //!
-//! A session has two halves, and every request needs both. Scripts cannot read the cookie. Other sites, and services on
-//! other ports of the host, which do get the cookie, cannot read the CSRF token.
+//! A session has two halves, a cookie and a CSRF token, and every request needs both. Scripts cannot read the cookie.
+//! Other sites, and services on other ports of the host, which do get the cookie, cannot read the CSRF token.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;

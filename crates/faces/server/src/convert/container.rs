@@ -1,4 +1,4 @@
-//! Conversion of container records to inspections and list items.
+//! Converts the engine's container records to Docker's JSON for `docker inspect` and `docker ps`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Conversion of images.
+//! Converts the image store's values to the JSON of Docker's API.
 
 use serde_json::{Value, json};
 use skep_api::ApiVersion;

@@ -1,4 +1,4 @@
-//! Conversion of a container's counters.
+//! Converts a container's resource counters to Docker's JSON for `docker stats`.
 
 use skep_api::container as api;
 use skep_engine::container as engine;

@@ -1,4 +1,4 @@
-//! Conversion of volumes.
+//! Converts the engine's volumes to the JSON of Docker's API.
 
 use skep_api::volume as api;
 use skep_engine::volume as engine;

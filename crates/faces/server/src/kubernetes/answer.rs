@@ -1,4 +1,4 @@
-//! Responses, and skep's errors as Kubernetes' Status.
+//! Builds the responses of the Kubernetes API, and converts skep's errors to Kubernetes' `Status` objects.
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};

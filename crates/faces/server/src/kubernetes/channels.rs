@@ -1,4 +1,5 @@
-//! Carries the messages of a handler to and from its client, so that the handler knows no protocol.
+//! Message channels between a streaming handler, such as exec, and its client. They run over WebSocket or SPDY, so the
+//! handler need not know the protocol.
 
 mod spdy;
 

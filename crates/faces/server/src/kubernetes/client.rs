@@ -1,4 +1,5 @@
-//! The sender of a request, and for how long it keeps its rights.
+//! The authenticated client of a Kubernetes API request. This module also tells a long request when the client's token
+//! or permission has ended.
 
 use std::net::IpAddr;
 use std::sync::Arc;

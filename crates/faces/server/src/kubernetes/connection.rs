@@ -1,4 +1,4 @@
-//! Accepts connections, and serves HTTP/1.1 or HTTP/2 on them.
+//! Accepts connections to the Kubernetes API, and serves HTTP/1.1 or HTTP/2 on them.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

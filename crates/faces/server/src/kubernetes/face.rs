@@ -1,4 +1,4 @@
-//! The state that requests share. It exists only while the port is open.
+//! The state that all requests to the Kubernetes API share. It exists only while the API's port is open.
 
 use std::sync::Arc;
 use std::time::Duration;

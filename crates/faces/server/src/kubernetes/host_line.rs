@@ -1,4 +1,4 @@
-//! Sends an order to the host of a container.
+//! Sends a request for logs, exec, attach or port-forward from the manager to the host that runs the container.
 
 use axum::body::to_bytes;
 use axum::response::Response;

@@ -1,4 +1,5 @@
-//! Answers in the place of a node's kubelet: on the connections that the node passes on, and through its proxy.
+//! Serves the health, pod list and metrics of a node's kubelet, since skep runs no kubelet. The requests arrive on the
+//! node's kubelet port, or through the API's proxy to that node.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! The Kubernetes API on a TLS port of every manager (ADR 0041). The crate `kube` decides; this module has the
-//! sockets, the waiting and the limits.
+//! Serves the Kubernetes API on a TLS port of every manager (ADR 0041). The crate `kube` has the API's logic; this
+//! module has the sockets, the waiting and the limits.
 //!
 //! ```text
 //!   port --> connection --> dispatch (client) --+--> reads, watches, writes

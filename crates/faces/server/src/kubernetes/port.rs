@@ -1,4 +1,5 @@
-//! Opens and closes the port, and replaces its certificate, as the settings, the host's role and the root change.
+//! Opens and closes the port of the Kubernetes API, and replaces its certificate. It follows changes of the swarm's
+//! settings, of the host's role and of the swarm's root certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};

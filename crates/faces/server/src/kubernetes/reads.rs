@@ -1,4 +1,4 @@
-//! get, list, and the usage of pods and nodes.
+//! Serves the reads of the Kubernetes API: get, list, and the resource usage of pods and nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! On the leader, writes what [`verbs::sweep`] decides, such as the removal of a deleted namespace's objects.
+//! Garbage collection of Kubernetes objects, such as those of a deleted namespace. It runs on the leader, and writes
+//! what [`verbs::sweep`] decides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Serves a watch. It has no queue: it takes its next events from the log of changes when the client has read the last.
+//! Serves a watch of the Kubernetes API. A watch has no queue of its own: it takes its next events from the shared log
+//! of changes once the client has read the previous events.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! create, update, patch and delete: decides on the newest View, passes the intent to the door, and decides again if
-//! another write came first.
+//! Serves the writes of the Kubernetes API: create, update, patch and delete. Each write is computed from the newest
+//! state of the swarm and submitted to access control. If another write came first, it is computed again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! An API on a TCP address that any client may use: dockerd's warnings, and its pause before such an address answers.
+//! Handles an API that listens on TCP without authentication. Like dockerd, skep logs warnings and pauses before such
+//! an address answers.
 //!
 //! dockerd also announces that it will refuse this in the future, which skep does not.
 

@@ -1,5 +1,5 @@
-//! The read-only socket. Any user in a container that mounts it can connect, but on the host only root:
-//! `readonly.sock` is a link into a directory that others cannot enter.
+//! Binds the socket that serves the read-only API. In a container that mounts the socket, any user can connect. On the
+//! host only root can, because `readonly.sock` is a link into a directory that other users cannot enter.
 
 use std::fs::{self, Permissions};
 use std::io;

@@ -1,4 +1,4 @@
-//! The metrics of the leader's loops that have run on this host.
+//! Prometheus metrics of the leader's control loops that have run on this host.
 
 use skep_model::Timestamp;
 use skep_node::Loops;

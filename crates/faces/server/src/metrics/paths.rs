@@ -1,4 +1,5 @@
-//! The metrics of this host's paths to other hosts, with the setting `network.anywhere`.
+//! Prometheus metrics of the network paths from this host to other hosts. They exist with the setting
+//! `network.anywhere`, which connects hosts behind NAT.
 
 use skep_model::anywhere::{HostPaths, PathKind, PeerPath};
 

@@ -1,4 +1,5 @@
-//! The metrics of routes, the states of services, and the abnormal signals. Every manager reports all of them.
+//! Prometheus metrics of how visitors are served: the proxy's routes, the states of services, and the health signals
+//! that are abnormal. Every manager reports all of them.
 
 use skep_model::usage::RequestCounts;
 use skep_os::locked;

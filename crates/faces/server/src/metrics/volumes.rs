@@ -1,4 +1,4 @@
-//! The metrics of volumes that have a home, with their backups and standbys. Every manager reports all of them.
+//! Prometheus metrics of services' volumes, with their backups and standby copies. Every manager reports all of them.
 
 use skep_model::Timestamp;
 use skep_model::backup::{SWARM_STATE, TargetSlot};

@@ -1,4 +1,5 @@
-//! The description of a route: all that the server must know about it besides what its handler does.
+//! The type that declares an API route: everything that the server must know about the route, apart from what its
+//! handler does.
 //!
 //! A route is made by [`get`], [`post`] and so on, which require its role. The methods of [`Route`] change the
 //! defaults: it is audited unless everybody may use it, is served by this host, and takes a body of [`JSON_BYTES`].

@@ -1,4 +1,4 @@
-//! `skep account …`, `skep token …`, and the audit log.
+//! API routes for accounts, tokens and the audit log. They serve `skep account …` and `skep token …`.
 
 use std::time::Duration;
 

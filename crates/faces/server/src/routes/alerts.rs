@@ -1,4 +1,4 @@
-//! Alerts, their silences, and the test of their channels.
+//! API routes that list alerts, silence them, and test their channels.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Shows and steers the automation of services. Docker has no such routes.
+//! API routes that show and control the automation of services, such as autoscaling. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! The files in a snapshot. Docker has no such routes.
+//! API routes that list and read the files in a backup snapshot. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

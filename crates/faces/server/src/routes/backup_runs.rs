@@ -1,4 +1,4 @@
-//! Starts backups and restores of volumes, and follows them. Docker has no such routes.
+//! API routes that start backups and restores of volumes, and follow their progress. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! The swarm's backup target, and the snapshots in it. Docker has no such routes.
+//! API routes for the swarm's backup target and the snapshots in it. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

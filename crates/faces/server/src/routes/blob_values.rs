@@ -1,4 +1,4 @@
-//! Secrets and configs by the name that their versions share. Docker has no such routes.
+//! API routes that address a secret or a config by the name that all its versions share. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! Builds and the build cache. The builder gets the request's body, or the whole connection.
+//! API routes for builds and the build cache. They hand the request's body, or the whole connection, to the builder.
 
 use axum::Json;
 use axum::extract::{Request, State};

@@ -1,4 +1,5 @@
-//! `/skep/connection`: the API inside a WebSocket, for requests that take over their connection behind a CDN.
+//! `/skep/connection`: serves the API inside a WebSocket. Requests that take over their connection, such as exec, need
+//! this behind a CDN, which passes no other HTTP upgrade.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,4 @@
-//! The routes by which `skep deploy` sends only the files that a node lacks.
+//! API routes by which `skep deploy` uploads only the files that a node does not have yet.
 
 use std::collections::BTreeMap;
 use std::io::Read;

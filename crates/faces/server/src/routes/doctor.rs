@@ -1,5 +1,5 @@
-//! `skep doctor`: the checks of one host, what the swarm exposes, and the connections between hosts, which all test at
-//! the same time.
+//! API routes of `skep doctor`. They check one host, list what the swarm exposes, and have all hosts test their
+//! connections to each other at the same time.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,5 @@
-//! Limited join tokens. Docker's API has none, so they have a path of their own.
+//! API routes for join tokens with limits, such as an expiry. Docker's API has no such tokens, so they have a path of
+//! their own.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The routes that the Kubernetes API needs in Docker's: for `skep kubeconfig`, and from managers to a pod's host.
+//! Routes of the main API that support the Kubernetes API. They serve `skep kubeconfig`, and the requests that managers
+//! send to a pod's host.
 
 use std::time::Duration;
 

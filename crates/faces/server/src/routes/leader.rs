@@ -1,4 +1,5 @@
-//! Questions that a manager asks the leader, because its own View may be out of date.
+//! Requests that a manager sends to the leader when its own copy of the swarm's state may be out of date, such as for a
+//! linearizable read.
 
 use std::time::Duration;
 

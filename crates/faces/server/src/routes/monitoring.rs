@@ -1,4 +1,5 @@
-//! The live overview, usage, traffic and metrics.
+//! API routes for monitoring: the live overview that the dashboard shows, resource usage, traffic, and the metrics and
+//! service discovery for Prometheus.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Nodes of the swarm.
+//! Docker's API routes for the nodes of the swarm (`docker node …`).
 
 use std::sync::LazyLock;
 use std::time::Duration;

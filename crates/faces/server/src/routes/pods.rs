@@ -1,4 +1,5 @@
-//! Lists the containers of pods. Docker's own routes show only the main one of each task.
+//! The API route that lists all containers of tasks that have several (pods). Docker's own routes show only the main
+//! container of each task.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,5 @@
-//! The protection of the swarm's data, and the policy of one volume. Docker has no such routes.
+//! API routes that report how well the swarm's data is backed up, and set the backup policy of a volume. Docker has no
+//! such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! `skep proxy …`. Docker has no such commands.
+//! API routes for the built-in proxy, which serve `skep proxy …`. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! The quotas of stacks. Docker has no such routes.
+//! API routes for the resource quotas of stacks. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! The logins of registries that the swarm keeps. Docker has no such routes.
+//! API routes for the registry logins that the swarm keeps. Docker has no such routes.
 
 use std::collections::BTreeMap;
 

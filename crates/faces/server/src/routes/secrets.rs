@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! Docker's API routes for secrets and configs (`docker secret …`, `docker config …`).
 
 use axum::Json;
 use axum::extract::State;

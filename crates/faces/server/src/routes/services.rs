@@ -1,4 +1,4 @@
-//! Services.
+//! API routes for services (`docker service …`).
 
 use axum::extract::State;
 use axum::http::header::USER_AGENT;

@@ -1,4 +1,4 @@
-//! `skep settings …` and `skep dashboard`.
+//! API routes for the swarm's settings, which serve `skep settings …` and `skep dashboard`.
 
 use axum::Json;
 use axum::extract::State;

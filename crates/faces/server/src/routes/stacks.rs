@@ -1,4 +1,4 @@
-//! Stacks: their descriptions, and the requests that deploy, roll back and remove them. Docker has no such routes.
+//! API routes that describe stacks, and deploy, roll back and remove them. Docker has no such routes.
 
 mod chores;
 mod deploy;

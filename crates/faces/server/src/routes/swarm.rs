@@ -1,4 +1,4 @@
-//! The swarm: init, join, leave, inspect, update.
+//! Docker's API routes for the swarm itself: init, join, leave, inspect and update.
 
 use axum::Json;
 use axum::extract::State;

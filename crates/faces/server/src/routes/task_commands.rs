@@ -1,4 +1,4 @@
-//! Runs a scheduled command in a task's container, for the leader.
+//! Runs a scheduled command in a task's container, at the request of the swarm's leader.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Connections into a container that Docker's API lacks: a terminal for browsers, and port forwarding.
+//! API routes for two kinds of connection into a container that Docker's API lacks: a terminal for browsers, and port
+//! forwarding.
 
 use axum::extract::{Request, State};
 use axum::response::Response;

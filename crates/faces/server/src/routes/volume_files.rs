@@ -1,4 +1,4 @@
-//! The files of a volume. Docker has no such routes.
+//! API routes that list, read and write the files of a volume. Docker has no such routes.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! The swarm's view of volumes: their homes, copies and moves. Docker has no such routes.
+//! API routes for volumes across the swarm: which node has a volume's data, which other copies exist, and moves between
+//! nodes. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,6 +1,7 @@
-//! Imports, exports, copies and renames of volumes, on a manager. Docker has no such routes.
+//! API routes of a manager that import, export, copy and rename volumes. Docker has no such routes.
 //!
-//! `access` makes a plan, `hosts` has the files staged on the plan's node, and the door makes them the data.
+//! The crate `access` plans a transfer, and the module `hosts` stages the files on the planned node. A write to the
+//! swarm's state then makes the staged files the volume's data.
 
 mod hosts;
 mod lines;

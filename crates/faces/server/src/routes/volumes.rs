@@ -1,4 +1,4 @@
-//! Volumes of this host.
+//! Docker's API routes for the volumes of this host (`docker volume …`).
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! Ends a response when its caller loses the right to it.
+//! Cuts off a streaming response when its caller loses access, for example because a token is revoked.
 
 use axum::body::{Body, HttpBody};
 use futures_util::future::BoxFuture;

@@ -1,4 +1,5 @@
-//! Decides what becomes of one of dockerd's volumes, without I/O.
+//! Decides what `skep adopt` does with one of dockerd's volumes, given what skep has under the same name. It does no
+//! I/O.
 
 use serde_json::Value;
 use skep_model::STACK_LABEL;

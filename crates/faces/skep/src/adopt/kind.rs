@@ -1,4 +1,5 @@
-//! Volumes, networks and containers in skep's API: their paths, and the parts that make two of them equal.
+//! The kinds of object that `skep adopt` creates through skep's API: volumes, networks and containers. Each kind has
+//! its API path, and a rule for when two objects count as equal.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Checks, while dockerd still serves, that its data root has what the adoption of each container will read.
+//! A preflight check for adopting dockerd's containers. While dockerd still runs, it verifies that dockerd's data root
+//! has everything that the adoption will read.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Brings a volume's files into skep, as `choice` decides. No file that skep has is deleted or mixed with dockerd's.
+//! Copies the files of a dockerd volume into skep, as the module `choice` decides. Files that skep already has are
+//! never deleted or mixed with dockerd's.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `skep lab`: several hosts on one machine.
+//! The command-line arguments of `skep lab`, which runs a test cluster of several hosts on one machine.
 
 use clap::{Args, Subcommand};
 use skep_cli::Format;

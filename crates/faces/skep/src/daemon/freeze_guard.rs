@@ -1,10 +1,12 @@
-//! `skep freeze-guard`: lets a daemon end that has a thread stuck on a frozen replicated volume (ADR 0054).
+//! `skep freeze-guard`: a watchdog process that lets the daemon exit when one of its threads is stuck on a frozen
+//! replicated volume (ADR 0054).
 //!
-//! Such a daemon can neither exit nor execute its upgrade, even after SIGKILL, so none would ever thaw the volume. The
-//! guard then gives the device up as a power cut would: it kills the users, and fails the frozen requests.
+//! A stuck daemon can neither exit nor execute its upgrade, even after SIGKILL, so no new daemon would ever thaw the
+//! volume. The guard then gives the device up as a power cut would: it kills the processes that use the device, and
+//! fails the frozen I/O requests.
 //!
-//! The guard's input is a pipe that closes when the daemon's last thread ends. If it stays open although the thread
-//! that started the guard is gone, the daemon is stuck.
+//! The guard's input is a pipe that closes when the daemon's last thread ends. If the pipe stays open although the
+//! thread that started the guard is gone, the daemon is stuck.
 
 use std::io;
 use std::os::unix::process::CommandExt;

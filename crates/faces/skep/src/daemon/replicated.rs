@@ -1,4 +1,5 @@
-//! The daemon's stop on a host with replicated volumes (ADR 0054). Only a running daemon thaws a frozen device.
+//! The extra steps of the daemon's shutdown on a host with replicated volumes (ADR 0054). They are needed because only
+//! a running daemon can thaw a frozen device.
 
 use std::time::Duration;
 

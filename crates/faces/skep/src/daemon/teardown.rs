@@ -1,7 +1,7 @@
 //! `skep teardown`: removes all traces of skep from this host's kernel when its package is removed. Data stays on disk.
 //!
-//! It takes the daemon's place until the containers have stopped. Until then they have their network and its names, as
-//! when the host shuts down.
+//! The command takes the daemon's place until the containers have stopped. So they keep their network and DNS while
+//! they stop, as they do when the host shuts down.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The configuration file that a daemon on this host would read.
+//! Reads the `daemon.json` that a daemon on this host would use, for `skep doctor`.
 
 use std::path::PathBuf;
 

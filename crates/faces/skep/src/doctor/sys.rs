@@ -1,4 +1,5 @@
-//! The one system call for which no safe crate is at hand.
+//! Asks the kernel whether a time service synchronizes its clock. No crate at hand has a safe wrapper for this system
+//! call.
 
 use nix::libc;
 

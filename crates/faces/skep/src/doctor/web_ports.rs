@@ -1,4 +1,4 @@
-//! The check of the host's rules for the ports at which visitors reach the proxy.
+//! Checks whether the host's firewall blocks the ports at which visitors reach the proxy.
 
 use skep_net::Inbound;
 

@@ -1,4 +1,4 @@
-//! The member `builder` of `daemon.json`.
+//! The `builder` section of `daemon.json`, which configures image builds.
 
 use serde_json::Value;
 use skep_builder::{BuilderConfig, CacheLimit};

@@ -1,4 +1,4 @@
-//! Configurations of the daemon's parts, made from its options.
+//! Derives the configuration of each part of the daemon from the daemon's options.
 
 use std::collections::BTreeMap;
 

@@ -1,3 +1,6 @@
+//! Tests of the daemon's options: which `daemon.json` files are accepted or refused, what a reload applies, and that
+//! the reference page is up to date.
+
 use std::collections::BTreeSet;
 
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! The files of a takeover: its record, and the copies of images and volumes. No user's file is ever deleted.
+//! The file operations of a takeover from Docker on one host: it stores the takeover's progress record, and copies
+//! images and volumes. No file of the user is ever deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

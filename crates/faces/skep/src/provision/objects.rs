@@ -1,4 +1,5 @@
-//! Creates a plan's objects in skep. Those that exist by name are from an earlier attempt, and stay.
+//! Creates in skep the objects that a takeover from Docker has planned. An object whose name exists already is from an
+//! earlier attempt, and is left as it is.
 
 use std::collections::BTreeMap;
 

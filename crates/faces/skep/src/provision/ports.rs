@@ -1,4 +1,5 @@
-//! Tests the ports between hosts before a daemon runs. It watches packets, so it does not matter who has the port.
+//! Tests whether the swarm's ports are open between hosts, before a daemon runs. It watches for arriving packets, so it
+//! works whichever process has the port.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd;

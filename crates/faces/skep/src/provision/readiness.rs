@@ -1,4 +1,5 @@
-//! The host's side of the setup's last trials: listeners for the laptop, the firewall's rules, and look-ups of a name.
+//! The server's side of the final checks of `skep setup`. It listens on ports so that the laptop can test them, finds
+//! the firewall rules that close them, and looks up a DNS name.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,5 +1,6 @@
-//! Asks a real daemon whether it accepts a plan's objects, so that no second list of rules is needed. That daemon has
-//! namespaces of its own and its files in memory, and runs no task.
+//! Dry run of a takeover from Docker: asks a temporary skep daemon whether it accepts the planned objects, so that no
+//! second list of validation rules is needed. That daemon has its own namespaces, keeps its files in memory, and runs
+//! no task.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;

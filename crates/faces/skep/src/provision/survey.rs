@@ -1,4 +1,4 @@
-//! Reads a host and its dockerd, and changes nothing.
+//! Collects the facts about a host and its dockerd that `skep setup` and `skep takeover` need. It changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The work during the freeze: it lists the volume in a manifest, and copies the files that no pass has uploaded.
+//! The step of a paused backup that runs while the containers are frozen. It lists the volume in a manifest, and copies
+//! the files that were not uploaded before the freeze.
 //!
 //! An unchanged file costs one system call. Nothing here syncs, hashes or waits for the target.
 

@@ -1,4 +1,5 @@
-//! Copies a file into the scratch folder: as a clone where the file system has them, and otherwise without its holes.
+//! Copies a file into the backup's scratch folder: as a reflink if the file system supports that, and otherwise as a
+//! sparse copy.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};

@@ -1,4 +1,5 @@
-//! Lists of entries in the order of the walk. They are files, so that memory does not grow with the volume.
+//! Lists of a volume's files and folders, in the order in which a backup has walked them. The lists are kept on disk,
+//! so that memory use does not grow with the volume.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write};

@@ -1,7 +1,8 @@
-//! A backup of one instant that needs neither a snapshot of the file system nor a full copy of the volume.
+//! Paused backups: they capture a volume at one instant by briefly freezing the containers that write to it. They need
+//! neither a file system snapshot nor a full copy of the volume.
 //!
-//! 1. While the writers run, passes upload the files that are settled: each later change of one will show in its
-//!    metadata. A pass writes no snapshot, and lists its entries in the scratch folder.
+//! 1. While the writers run, passes upload the *settled* files, whose metadata will show any later change. A pass
+//!    writes no snapshot, and lists its entries in the scratch folder.
 //! 2. While they are frozen, `capture.rs` compares the volume with that list, and copies every other file.
 //! 3. The snapshot is built from the last pass and the copies. Nothing reads the volume after the thaw.
 

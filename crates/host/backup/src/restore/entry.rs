@@ -1,4 +1,5 @@
-//! Creates one entry of a restore. Every call names an open folder and one new name in it, so none leads elsewhere.
+//! The system calls that create a restored file, folder or link. Each call takes an open folder and a single new name
+//! in it, so that no path can lead out of the folder.
 
 use std::ffi::OsStr;
 use std::fs::File;

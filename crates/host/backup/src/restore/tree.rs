@@ -1,4 +1,5 @@
-//! Walks a snapshot's trees and creates their entries. Without a staging folder it only reads.
+//! Walks the folder trees of a snapshot, and creates their files in a staging folder. Without a staging folder, the
+//! walk only reads the snapshot.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,4 +1,5 @@
-//! Files on a target. Paths are relative to the target, with `/` between their parts.
+//! The interface to the files on a backup target, which is a folder, an S3 bucket or an SFTP server. Paths are relative
+//! to the target, with `/` between their parts.
 
 mod folder;
 mod http;

@@ -1,4 +1,4 @@
-//! How long a request to a target is repeated in an outage.
+//! Retry policy for a backup target that is unavailable: for how long a failed request is repeated.
 
 use std::time::Duration;
 

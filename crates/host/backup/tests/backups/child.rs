@@ -1,4 +1,4 @@
-//! The child process, as the daemon starts it.
+//! Tests of the child process, as the daemon starts it.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! Failures give a clear error, add no snapshot and remove nothing old.
+//! Tests that failures give a clear error, add no snapshot and remove nothing old.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Cursor, Write};

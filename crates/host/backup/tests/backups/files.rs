@@ -1,4 +1,4 @@
-//! Volumes to back up, and descriptions of folders to compare.
+//! Test data for the backup tests: volumes to back up, and descriptions of folders by which a restore is compared.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

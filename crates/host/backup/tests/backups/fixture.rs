@@ -1,4 +1,5 @@
-//! A volume, a target and a key, with short forms of the jobs and of restic's commands.
+//! The fixture of the backup tests: a volume, a target and a key, with shortcuts for running jobs and restic's
+//! commands.
 
 use std::cell::Cell;
 use std::fs::{self, File};

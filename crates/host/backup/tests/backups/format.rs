@@ -1,4 +1,4 @@
-//! Backups that succeed, on each kind of target, and restic's view of them.
+//! Tests of successful backups on each kind of target, and that restic can read them.
 
 use std::fs;
 use std::io::Cursor;

@@ -1,4 +1,5 @@
-//! Relays before the real servers, which refuse requests and break connections as distant targets do.
+//! Proxies in front of the real storage servers. They refuse requests and break connections, as distant backup targets
+//! do.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Targets that are busy, limited or far away.
+//! Tests of targets that are busy, limited or far away.
 
 use std::collections::BTreeSet;
 use std::fs;

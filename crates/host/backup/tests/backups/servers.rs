@@ -1,4 +1,4 @@
-//! SeaweedFS and OpenSSH on the loopback interface of a test's own network.
+//! Starts SeaweedFS (S3) and OpenSSH as backup targets, on the loopback interface of a test's own network namespace.
 
 use std::fs;
 use std::net::TcpStream;

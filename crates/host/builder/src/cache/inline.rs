@@ -1,5 +1,5 @@
-//! Records of steps inside an image's config. This is the form in which `--cache-to` exports the cache and
-//! `--cache-from` reads it.
+//! The inline build cache: records of build steps that are embedded in an image's config. `--cache-to` exports the
+//! cache in this form, and `--cache-from` reads it.
 
 use std::collections::BTreeMap;
 

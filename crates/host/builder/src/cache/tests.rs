@@ -1,4 +1,4 @@
-//! The cache in a temporary folder: what it keeps over restarts and reboots, and what a prune removes.
+//! Tests of the cache in a temporary folder: what it keeps over restarts and reboots, and what a prune removes.
 
 use std::time::Duration;
 

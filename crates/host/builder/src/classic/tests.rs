@@ -1,4 +1,4 @@
-//! The parameters of `POST /build`, and the lines of its response.
+//! Tests of the parameters of `POST /build`, and the lines of its response.
 
 use serde_json::json;
 use skep_image::Digest;

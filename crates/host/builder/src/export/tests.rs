@@ -1,4 +1,4 @@
-//! Which outputs are accepted, and the names and media types that they get.
+//! Tests of which build outputs are accepted, and of the names and media types that they get.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Trees of files that steps read, and the copy from one into another.
+//! File trees that build steps read, such as the context or another stage, and copying from one tree into another.
 //!
 //! No container runs in a tree while it is read or written here. So a path that `skep_build::tree::resolve` returns
 //! stays free of symbolic links, and is safe to open by name.

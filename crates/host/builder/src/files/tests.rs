@@ -1,4 +1,4 @@
-//! Properties of copies between random trees, whose links try to lead out.
+//! Property tests of copies between random file trees, whose symbolic links try to lead outside.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, lchown, symlink};

@@ -1,4 +1,5 @@
-//! The service `Control`: the outputs and the progress of a build, and the cache's usage.
+//! BuildKit's gRPC service `Control`. It exports the outputs of a build, streams its progress, and reports the cache's
+//! disk usage.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The service `LLBBridge`: builds a Dockerfile, and keeps the result until the client names it for export.
+//! BuildKit's gRPC service `LLBBridge`. It builds a Dockerfile, and keeps the result until the client names it for
+//! export.
 
 use std::sync::Arc;
 

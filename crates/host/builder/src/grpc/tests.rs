@@ -1,4 +1,4 @@
-//! The messages of BuildKit's API that need parsing: outputs, graphs of one source, and errors.
+//! Tests of the BuildKit messages that need parsing: outputs, build graphs with a single source, and errors.
 
 use skep_build::source::Source;
 

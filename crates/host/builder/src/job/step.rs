@@ -1,8 +1,8 @@
-//! One step that makes a layer: finds it in a cache, or performs it and stores the result.
+//! Runs one build step that makes a layer. It takes the layer from a cache, or performs the step and caches the result.
 //!
-//! A step that reads another stage has two keys. The quick key is computed from the ids of that stage's layers, without
-//! reading a file. The other is computed from the content of the files that the step reads, so it still matches if only
-//! other files of that stage have changed.
+//! A step that reads another stage has two cache keys. The quick key is computed from the ids of that stage's layers,
+//! without reading a file. The second key is computed from the content of the files that the step reads, so it still
+//! matches if only other files of that stage have changed.
 
 use std::path::Path;
 use std::sync::Arc;

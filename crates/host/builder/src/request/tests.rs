@@ -1,4 +1,4 @@
-//! The meaning of a request's attributes: its sources, platforms and limits.
+//! Tests of the meaning of a request's attributes: its sources, platforms and limits.
 
 use skep_build::source::Git;
 

@@ -1,4 +1,5 @@
-//! Sessions: connections on which the client serves its files, secrets, SSH agent and registry logins by gRPC.
+//! BuildKit sessions. A session is a connection on which the client serves its files, secrets, SSH agent and registry
+//! logins to the builder by gRPC.
 
 mod listing;
 mod receive;

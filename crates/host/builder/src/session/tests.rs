@@ -1,4 +1,4 @@
-//! Sessions with a client that the test plays, over a pipe in memory.
+//! Tests of build sessions, in which the test plays the client over a pipe in memory.
 
 use std::convert::Infallible;
 use std::path::Path;

@@ -1,8 +1,10 @@
-//! Tells from a directory's listing that nothing in it has changed since its last transfer.
+//! Detects from a directory's listing that nothing in it has changed since the client last sent it, so that its files
+//! need not be transferred again.
 //!
-//! One file's path, size and time do not tell that. Directories with the same base name share a session key, and one
-//! `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size and time. So the whole listing must
-//! be the same, and have several different times with fractions of a second, which two directories do not share.
+//! The path, size and time of a single file do not prove that the file is unchanged. Directories with the same base
+//! name share a session key, and one `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size
+//! and time. So the whole listing must be the same, and have several different times with fractions of a second, which
+//! two directories do not share.
 
 use std::collections::{BTreeSet, HashSet};
 use std::{fs, io};

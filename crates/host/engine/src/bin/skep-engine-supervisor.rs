@@ -1,5 +1,5 @@
-//! Supervisor and init as a program of their own, for this crate's tests. In the product they are `skep supervisor` and
-//! `skep init`.
+//! The container supervisor and the init process as a separate binary, for this crate's tests. In the product they are
+//! the commands `skep supervisor` and `skep init`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The freezer of one cgroup, as the daemon names it to the supervisor.
+//! Freezes and thaws one cgroup. The daemon passes this handle to the supervisor process, which does the freezing.
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;

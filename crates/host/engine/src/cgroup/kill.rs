@@ -1,7 +1,8 @@
-//! Kills processes that cannot end yet, because they wait for a frozen device.
+//! Kills all processes of a cgroup without waiting for their exit, because a process that is blocked on a frozen device
+//! cannot exit yet.
 //!
-//! A process with a pending SIGKILL neither returns to its program nor forks. So all are dealt with once the group
-//! lists none that has not got the signal.
+//! A process with a pending SIGKILL neither returns to its program nor forks. So the work is done once every process
+//! that the cgroup lists has been sent the signal.
 
 use std::collections::BTreeSet;
 use std::path::Path;

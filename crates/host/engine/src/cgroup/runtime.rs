@@ -1,5 +1,7 @@
-//! Carries out libcontainer's calls about cgroups, which `patches/libcgroups` passes on. They come from the
-//! supervisor's helpers, and from the process that is about to create a container's first one.
+//! Creates cgroups and sets their limits on behalf of libcontainer, the container runtime library.
+//!
+//! `patches/libcgroups` forwards libcontainer's calls to this module. The calls come from the supervisor's helper
+//! processes, and from the process that is about to create a container's first process.
 
 use std::io;
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! Opening of the engine: brings the records on disk in line with the supervisor's containers.
+//! Starts the engine: reconciles the container records on disk with the containers that the supervisor process still
+//! runs.
 //!
-//! The supervisor knows what runs, and the disk knows everything else. What neither knows is removed. A daemon that is
-//! killed at any instant leaves one of the states handled here.
+//! The supervisor knows which containers run, and the records have everything else. Leftovers that neither knows are
+//! removed. Whenever the previous daemon was killed, it has left one of the states that are handled here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;

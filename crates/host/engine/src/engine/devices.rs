@@ -1,8 +1,9 @@
-//! The containers that use replicated volumes (ADR 0054), and their end when this host's copy has lost.
+//! Tracks the containers that use replicated volumes (ADR 0054), and kills them when this host's copy may no longer be
+//! written to.
 //!
 //! No process escapes the kill, wherever its start or exec has got to:
 //!
-//! 1. The offer is closed. A start checks that after it has written the runtime spec.
+//! 1. The volume is closed to containers. A start checks that after it has written the runtime spec.
 //! 2. The runtime spec is deleted. A new process checks that after it has joined the container's cgroup.
 //! 3. Every process in the cgroup gets SIGKILL.
 //!

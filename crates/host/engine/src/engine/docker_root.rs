@@ -1,5 +1,5 @@
-//! Bind mounts below `/var/lib/docker`, where monitoring tools and log collectors look for an engine's volumes and
-//! logs.
+//! Redirects bind mounts of missing or empty paths below `/var/lib/docker` to skep's data root. Monitoring tools and
+//! log collectors mount such paths to find the engine's volumes and logs.
 //!
 //! Our data root has the same files at the same relative paths. So if the host has nothing at such a path, the
 //! container gets ours. Existing files, usually of a former dockerd, are never replaced: the user may want to copy or

@@ -1,9 +1,9 @@
-//! Containers and power failures.
+//! Decides which changes of a container are synced to disk, so that they survive a power failure.
 //!
 //! A container's record is on disk before the request that changed it is answered: that it exists, its name, its
 //! settings, and whether it should run. Changes that happen by themselves, such as an exit or a health check, are not
-//! synced. Neither is anything of tasks and `--rm` containers, which do not outlive their host. A Kubernetes
-//! pod does, and is replaced if the power fails before its records have reached the disk.
+//! synced. Tasks and `--rm` containers are never synced, because they do not outlive a reboot. A Kubernetes pod does
+//! outlive a reboot, and is replaced if the power fails before its records have reached the disk.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,5 +1,7 @@
-//! Keeps some of the host's memory from the containers. Without a limit, one that leaks pushes the code of SSH and of
-//! the daemon out of memory, and the host stops answering long before the kernel kills anything.
+//! Limits the total memory of all containers, so that some is left for the host.
+//!
+//! Without this limit, a container that leaks memory pushes the code of sshd and of the daemon out of memory. The host
+//! then stops answering long before the kernel kills anything.
 
 use std::collections::VecDeque;
 use std::time::Duration;

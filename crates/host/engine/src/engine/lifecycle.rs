@@ -1,4 +1,5 @@
-//! stop, kill, restart, pause, unpause, rename, update and wait, and the networks of a running container.
+//! Operations on an existing container: stop, kill, restart, pause, unpause, rename, update and wait, and connecting it
+//! to networks.
 
 use std::sync::Arc;
 use std::time::Duration;

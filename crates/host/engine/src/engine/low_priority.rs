@@ -1,5 +1,7 @@
-//! Gives the daemon's own heavy processes, such as backups, the low weight of a build. A nice value would count only
-//! within the daemon's cgroup, which gets as much of the processor as all containers together.
+//! Moves the daemon's heavy child processes, such as backups, into a cgroup with the same low CPU weight as builds.
+//!
+//! A nice value would not be enough. It counts only within the daemon's cgroup, which gets as much CPU time as all
+//! containers together.
 
 use skep_model::priority::LOW_CPU_SHARES;
 

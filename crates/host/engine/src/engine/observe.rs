@@ -1,4 +1,4 @@
-//! top and stats: a container's processes, and the resources that they use.
+//! `docker top` and `docker stats`: a container's processes, and the resources that they use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

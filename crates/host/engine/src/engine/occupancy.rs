@@ -1,4 +1,5 @@
-//! Describes containers to `model::volume::occupancy`, which admits them to data with a home or refuses them.
+//! Checks whether a container may mount data that a swarm service keeps on one node, so that the data gets no second
+//! writer. This module collects the facts about the container, and `model::volume::occupancy` decides.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,9 +1,10 @@
-//! The things that the containers of a pod share, and that outlive each of their runs (ADR 0040).
+//! Creates and removes the namespaces and folders that the containers of a pod share. They outlive the restarts of
+//! single containers (ADR 0040).
 //!
-//! The sandbox has the id of the main container, and the shared folders are in its directory. `<exec root>/pods/<id>`
-//! is a tmpfs with the pod's `/dev/shm`, and with the mount that keeps its IPC namespace. That mount is made last and
-//! does not survive a reboot, so it tells whether the pod is open. A Kubernetes pod keeps its shared folders over a
-//! reboot, so they tell whether it can be opened again.
+//! The network sandbox has the id of the main container, and the shared folders are in its directory.
+//! `<exec root>/pods/<id>` is a tmpfs with the pod's `/dev/shm`, and with the mount that keeps its IPC namespace. That
+//! mount is made last and does not survive a reboot, so it tells whether the pod is open. A Kubernetes pod keeps its
+//! shared folders over a reboot, so they tell whether it can be opened again.
 
 use std::ffi::CString;
 use std::fs::Permissions;

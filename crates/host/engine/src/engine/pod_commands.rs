@@ -1,4 +1,4 @@
-//! Commands in the containers of a pod: hooks and probes.
+//! Runs the commands of lifecycle hooks and probes in the containers of a pod.
 
 use std::time::{Duration, Instant};
 

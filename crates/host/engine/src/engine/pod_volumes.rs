@@ -1,5 +1,5 @@
-//! The folders of a Kubernetes pod. Those in memory are mounted below the pod's tmpfs, and the others are among its
-//! shared folders, so all go when the pod is closed.
+//! The volumes of a Kubernetes pod that are plain folders. In-memory volumes are mounted below the pod's tmpfs, and the
+//! other volumes are among the pod's shared folders. So all of them are removed with the pod.
 
 use std::ffi::CString;
 use std::fs::{self, Permissions};

@@ -1,4 +1,4 @@
-//! A container's run, from the start of its process to the cleaning up after its end.
+//! Manages one run of a container, from the start of its process to the clean-up after its exit.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

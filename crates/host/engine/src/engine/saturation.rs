@@ -1,4 +1,5 @@
-//! Reads how near containers are to their limits, what the kernel has refused them, and their errors.
+//! Reads a container's saturation: how near it is to its resource limits, what the kernel has refused it, and how many
+//! errors it has logged.
 
 use std::os::unix::fs::MetadataExt;
 

@@ -1,5 +1,8 @@
-//! The shipped files of a task (ADR 0033). Their archives wait in the container's directory until its first start,
-//! because only the mounted image tells which user must own them.
+//! Puts *shipped files* into a task's container: the files from a Compose project's folder that a deploy has uploaded
+//! (ADR 0033).
+//!
+//! Their archives wait in the container's directory until its first start, because only the mounted image tells which
+//! user must own the files.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;

@@ -1,7 +1,7 @@
-//! Keeps the daemon's sockets working in containers that outlive it.
+//! Mounts the daemon's API sockets again in running containers after the daemon has restarted.
 //!
-//! A bind mount holds a file, not its path. A new daemon makes new sockets, so a proxy that mounts one would never see
-//! a change again.
+//! A bind mount holds a file, not its path. A new daemon makes new sockets, so a container that has mounted the old
+//! socket, such as a reverse proxy, would never reach the daemon again.
 
 use std::fs::{self, File};
 use std::io;

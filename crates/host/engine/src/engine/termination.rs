@@ -1,4 +1,5 @@
-//! Reads the message that a container of a Kubernetes pod leaves at its end. The limits are a kubelet's.
+//! Reads the termination message that a container of a Kubernetes pod writes before it exits. The size limits are the
+//! same as the kubelet's.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,4 +1,5 @@
-//! Applies the [`rules`] to a new container's settings, and the checks that need this host or its other containers.
+//! Validates a new container's settings: applies the [`rules`], and makes the checks that need this host or its other
+//! containers.
 
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::path::clean;

@@ -1,6 +1,6 @@
 //! Keeps the logs of tasks whose containers were removed, within a budget. All calls block.
 //!
-//! Each has a folder with its files and [`SOURCE_FILE`]. The folder's time is that of the removal.
+//! Each log has a folder with its files and [`SOURCE_FILE`]. The folder's time records when the container was removed.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,5 @@
-//! Counts the lines of a log that report an error. It reads the file at each sample, so writing a line costs no more.
+//! Counts the lines in a container's log that report an error. The log file is read whenever metrics are sampled, so
+//! counting adds no cost to writing a line.
 
 use std::fs::File;
 use std::io;

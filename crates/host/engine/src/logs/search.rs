@@ -1,4 +1,4 @@
-//! Finds the newest lines of many logs that have a text and lie between two times. It blocks.
+//! Finds the newest lines of many logs that contain a search text and lie within a time range. All calls block.
 //!
 //! Files are read from their end, in blocks. Only the lines in which every word of the text occurs are decoded.
 

@@ -1,4 +1,5 @@
-//! Path of output from a container's pipe to its log, without loss if the daemon is killed in between.
+//! Moves a container's output from its pipe to its log through a spool file, so that nothing is lost if the daemon is
+//! killed in between.
 //!
 //! Output must never exist only in the daemon's memory. `splice` moves bytes from the pipe into a file inside the
 //! kernel, where a kill cannot interrupt it. The log is written from that file, and then one write advances the file's

@@ -1,3 +1,6 @@
+//! Tests of container logs: Docker's format, long lines, rotation, compression, and a daemon that is killed while it
+//! writes.
+
 use std::path::PathBuf;
 
 use skep_model::Timestamp;

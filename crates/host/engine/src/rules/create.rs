@@ -1,4 +1,4 @@
-//! Rules of `POST /containers/create`.
+//! Validation rules of `POST /containers/create`.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! Validation of requests: one table of rules for each, with Docker's texts. The first broken rule is the answer.
+//! Validation of requests: each kind of request has a table of rules with Docker's error texts. The first rule that a
+//! request breaks gives the error.
 //!
 //! Pure: facts about the host come in as arguments. The end-to-end test `clients::requests` compares the answers with
 //! dockerd's, and lists where they differ on purpose.

@@ -1,4 +1,4 @@
-//! Rules and syntax of `--mount`, `-v` and `--volumes-from`.
+//! Parses and validates `--mount`, `-v` and `--volumes-from`.
 
 use skep_model::container::MountPoint;
 use skep_model::path::clean;

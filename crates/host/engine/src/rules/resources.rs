@@ -1,4 +1,4 @@
-//! Rules of the limits that a container gets at its creation or by an update.
+//! Validation rules of the resource limits that a container gets at its creation or by an update.
 
 use std::ops::RangeInclusive;
 

@@ -1,3 +1,5 @@
+//! Tests of the validation of requests: container creation and updates, mounts, execs and volume options.
+
 use serde_json::{Value, json};
 use skep_model::ErrorKind;
 use skep_model::container::{ContainerConfig, HostConfig};

@@ -1,5 +1,7 @@
-//! Shortens a compiled filter. libseccomp compares a call's number with each allowed one in turn. When a filter is
-//! loaded, the kernel runs it for every number, which then takes milliseconds. Most of the numbers are consecutive.
+//! Shortens a compiled seccomp filter by testing ranges of system call numbers instead of single numbers.
+//!
+//! libseccomp compares a call's number with each allowed number in turn. When a filter is loaded, the kernel runs it
+//! for every number, which then takes milliseconds. Most of the allowed numbers are consecutive.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! An open folder of a volume. Running tasks may change it at any time, so every operation takes a single name and
-//! follows no link.
+//! Safe file operations in an open folder of a volume. Running tasks may change the folder at any time, so every
+//! operation takes a single name and follows no link.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write as _};

@@ -1,4 +1,5 @@
-//! Takes production's env files and secrets out of a volume's copy, before a preview gets it (ADR 0052).
+//! Removes production's env files and secrets from the copy of a volume, before a preview stack gets that copy
+//! (ADR 0052).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

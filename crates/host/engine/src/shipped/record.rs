@@ -1,7 +1,8 @@
-//! The record of a volume's last seeding. It is kept with the data, so it follows moves, backups and restores.
+//! Records which project files a deploy has last copied into a volume; this copying is called *seeding*. The record is
+//! kept with the volume's data, so it follows moves, backups and restores.
 //!
-//! A small record is an extended attribute of the volume's folder, which tasks neither see nor change. A large one, or
-//! one on a file system without such attributes, is a hidden file in the volume.
+//! A small record is an extended attribute of the volume's folder, which tasks neither see nor change. If the record is
+//! large, or the file system has no such attributes, it is a hidden file in the volume.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,5 @@
-//! Brings a part of a volume up to a seed, by the steps that [`Seed::steps`] decides.
+//! Seeds a volume: copies the project files that a deploy has uploaded into a folder of the volume. [`Seed::steps`]
+//! decides which files to write.
 //!
 //! The record is written last, and every step may be repeated, so the next start completes an interrupted seeding.
 

@@ -1,5 +1,5 @@
-//! Finds out what tasks have written to a volume. It reads only the files that a seed names, and a few names beside
-//! them, so its time does not depend on the amount of data.
+//! Finds out which files tasks have changed or added in a volume. It reads only the project files that a deploy has
+//! copied there (the *seed*) and a few names beside them, so its time does not depend on the amount of data.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,3 +1,6 @@
+//! Tests of how a deploy's project files are unpacked and copied into volumes. A file that a task has written must
+//! stay.
+
 use std::os::unix::fs::MetadataExt as _;
 
 use skep_model::seed::{Fingerprint, RECORD_FILE, SINGLE_FILE, SurveyQuery};

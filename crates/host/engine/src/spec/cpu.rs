@@ -1,4 +1,4 @@
-//! A container's limit of CPU time, in the terms of the kernel's scheduler.
+//! Converts a container's CPU limit, such as `--cpus`, to the quota and period of the kernel's scheduler.
 
 use skep_model::container::HostConfig;
 

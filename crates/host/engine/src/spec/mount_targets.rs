@@ -1,7 +1,8 @@
-//! Decides where each of a user's mounts lands, and when it is made.
+//! Resolves the target path of each mount in a container, and decides which mounts must be made after the root has
+//! changed.
 //!
 //! libcontainer fills `/dev` by paths of the host, before the root is changed. So no link may lead a mount onto `/`,
-//! `/dev` or `/proc`. The links of the image are resolved here. Those inside a volume can change at any time, so a
+//! `/dev` or `/proc`. The links of the image are resolved here. Links inside a volume can change at any time, so a
 //! mount below a volume waits in [`STAGE`], and the executor moves it once no path can lead out of the root.
 
 use std::path::{Path, PathBuf};

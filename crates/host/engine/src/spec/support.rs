@@ -1,4 +1,4 @@
-//! Limits that this host's kernel does not support: they are removed from a container's settings, with a warning for
+//! Removes from a container's settings the resource limits that this host's kernel does not support, with a warning for
 //! the user.
 
 use std::collections::BTreeSet;

@@ -1,3 +1,5 @@
+//! Tests of the OCI runtime spec that a container's settings result in: limits, cgroups, masked paths and namespaces.
+
 use super::*;
 
 fn check(change: impl Fn(&mut HostConfig, &mut HostFeatures)) -> Value {

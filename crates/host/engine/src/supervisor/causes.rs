@@ -1,4 +1,4 @@
-//! Causes of failures in the runtime library.
+//! Recovers the real cause of a failure in libcontainer, the container runtime library.
 //!
 //! For an error in the container's own process, libcontainer returns only the outermost text (`failed to prepare
 //! rootfs`). But it logs each error where it happens. These log lines are recorded here, in memory that all its

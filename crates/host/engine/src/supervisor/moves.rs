@@ -1,4 +1,5 @@
-//! Moves the staged mounts of a container to their targets, once its root has changed.
+//! Moves mounts from their staging folder to their targets inside a container, after the container's root has changed.
+//! `spec/mount_targets.rs` explains why some mounts are staged.
 
 use std::io;
 use std::os::fd::OwnedFd;

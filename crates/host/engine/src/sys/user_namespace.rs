@@ -1,4 +1,4 @@
-//! Makes user namespaces, and mounts that show the owners of files as such a namespace has them.
+//! System calls that create user namespaces and idmapped mounts.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

@@ -1,3 +1,5 @@
+//! Tests of `docker top`: its options, columns and values must match those of `ps` from procps.
+
 use super::*;
 
 /// Sunday, 3 January 2027, 10:20:00.

@@ -1,5 +1,5 @@
-//! Lists, reads and writes the files of a volume. Containers made them, so no link leads out of the volume, and no
-//! device or pipe is opened.
+//! Lists, reads and writes the files of a volume for the API. Containers have made these files, so they are not
+//! trusted: no link may lead out of the volume, and no device or pipe is opened.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};

@@ -1,8 +1,9 @@
-//! The gate between freezes and the operations that begin or change the writing to a volume.
+//! A lock that keeps the freeze of a volume, as for a backup, apart from operations that would change who writes to the
+//! volume, such as a container's start.
 //!
-//! An operation holds a [`Pass`], a freeze a [`Closure`]. A closure waits for the passes of its volumes, and no new
-//! ones are given until it is dropped. So the set of writers stands still during a freeze. The holder of a pass must
-//! not wait for another pass, or for a container's operation lock.
+//! An operation holds a [`Pass`], and a freeze holds a [`Closure`]. A closure waits until the passes for its volumes
+//! are dropped, and no new passes are given while it exists. So the set of writers does not change during a freeze. The
+//! holder of a pass must not wait for another pass, or for a container's operation lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

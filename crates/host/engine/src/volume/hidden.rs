@@ -1,4 +1,5 @@
-//! Finds files of an image that a volume covers. A volume is filled only once, so it keeps the first image's files.
+//! Finds new or changed files of an image that a mounted volume hides. A volume is filled from the image only once, so
+//! it keeps the files of the first image after an update.
 
 use std::fs::File;
 use std::io::Read;

@@ -8,9 +8,10 @@
 //! on its directory. Both are kept in memory only: after a restart of the daemon, the engine reports them again for the
 //! containers that it finds.
 //!
-//! A volume that has a home in a swarm has a *marker* beside its data (`store/markers.rs`). It can be set aside, or be
-//! replaced by a copy from another host (`store/copies.rs`), and be sealed against new writers (`store/writers.rs`).
-//! The caller decides when. The files of a replicated volume are on a device (`store/devices.rs`).
+//! A service's volume has a *home*, the node that holds its data, and a *marker* file that identifies this copy
+//! (`store/markers.rs`). Such a volume can be set aside (kept, but hidden from containers), or be replaced by a copy
+//! from another host (`store/copies.rs`), and be sealed against new writers (`store/writers.rs`). The caller decides
+//! when. The files of a replicated volume are on a device (`store/devices.rs`).
 
 mod copy;
 mod error;

@@ -1,4 +1,5 @@
-//! Finds a program that has a file of a volume open. It would go on writing to a file that is replaced.
+//! Finds a process that has a file of a volume open. If that file were replaced, the process would go on writing to the
+//! old file.
 
 use std::collections::HashMap;
 use std::fs::{self, Metadata};

@@ -1,4 +1,5 @@
-//! Puts one restored path into a volume while tasks use it. No link is followed, since a task may have made it.
+//! Moves one restored file or folder into a volume while tasks are using the volume. No link is followed, since a task
+//! may have made it.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Daemons that die, and what their successors find.
+//! Tests of daemons that are killed: what the next daemon finds, and how it recovers.
 
 use std::process::Command;
 use std::time::Duration;

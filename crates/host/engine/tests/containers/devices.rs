@@ -1,4 +1,4 @@
-//! Device rules on cgroup v2, where our own BPF program enforces them instead of a controller.
+//! Tests of device rules on cgroup v2, where our own BPF program enforces them instead of a controller.
 
 use std::path::Path;
 

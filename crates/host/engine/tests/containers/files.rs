@@ -1,4 +1,4 @@
-//! Files of stopped containers, on a host whose mounts are shared, as under systemd.
+//! Tests of access to a stopped container's files, on a host whose mounts are shared, as under systemd.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Freezes for backups, and hooks.
+//! Tests of the freezing of containers for backups, and of hooks such as database dumps.
 
 use std::path::PathBuf;
 use std::time::Duration;

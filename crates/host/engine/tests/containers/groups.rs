@@ -1,4 +1,4 @@
-//! Containers that create their own cgroups, such as systemd and Docker in Docker.
+//! Tests of containers that create their own cgroups, such as systemd and Docker in Docker.
 
 use skep_engine::container::*;
 use skep_model::container::HealthConfig;

@@ -1,4 +1,4 @@
-//! Containers on a replicated volume. A tmpfs stands for the device.
+//! Tests of containers on a replicated volume. A tmpfs stands for the device.
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use skep_engine::container::ExecConfig;

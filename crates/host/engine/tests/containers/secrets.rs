@@ -1,4 +1,4 @@
-//! Secrets as files in a task's container.
+//! Tests of secrets as files in a task's container.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Known traps of libcontainer: each test compares what a process sees with what Docker provides.
+//! Tests for the known pitfalls of libcontainer, the runtime library. Each test compares what a process sees with what
+//! it would see under Docker.
 
 use skep_engine::container::*;
 

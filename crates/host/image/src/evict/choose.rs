@@ -1,4 +1,4 @@
-//! Decides which images leave a disk under pressure. Pure: it sees neither the disk nor the clock.
+//! Decides which images are evicted when the disk is nearly full. Pure: it reads neither the disk nor the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

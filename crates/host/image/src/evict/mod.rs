@@ -1,5 +1,6 @@
-//! Removal of images that can be had again, when the disk is under pressure. `choose` decides; the caller knows which
-//! images services and containers need.
+//! Image eviction: when the disk is nearly full, removes images that came from a registry or from another host, and
+//! past builds of stacks. The module `choose` picks the images, and the caller says which images services and
+//! containers still need.
 
 mod choose;
 

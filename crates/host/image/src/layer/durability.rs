@@ -1,4 +1,4 @@
-//! Layers and power failures.
+//! Keeps image layers intact across power failures, without making a pull wait until every unpacked file is synced.
 //!
 //! A layer is on disk twice: as its blob, and as the files unpacked from it. A request waits only for the blob, which
 //! is one file and has been on its way to disk since it was written. The kernel writes the other files in its own time.

@@ -1,4 +1,4 @@
-//! Configuration of registries.
+//! The daemon's settings for image registries, and their validation.
 
 use std::path::PathBuf;
 

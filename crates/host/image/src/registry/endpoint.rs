@@ -1,4 +1,5 @@
-//! URLs of registries, and registries that may be used without certificate checks or without TLS.
+//! Chooses the base URLs to try for a registry, including mirrors, and decides which registries may be used without
+//! certificate checks or without TLS.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! The search for a platform's manifest in an index, which may hold further indexes. The caller reads the documents.
+//! Searches an image index, which may contain further indexes, for the manifest of a platform. The caller fetches the
+//! documents that the search asks for.
 
 use super::manifest::{Descriptor, Document, Index, Manifest};
 use super::platforms::fit;

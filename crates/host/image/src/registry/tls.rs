@@ -1,4 +1,5 @@
-//! The certificates of single registries, in `certs.d`.
+//! Reads the TLS certificates for a registry from `/etc/docker/certs.d/<host>`: the trusted authorities, and the
+//! client's certificate and key.
 
 use std::collections::BTreeSet;
 use std::path::Path;

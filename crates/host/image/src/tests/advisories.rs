@@ -1,4 +1,4 @@
-//! Registries and archives that try the ways of published faults in other engines.
+//! Security tests: malicious registries and archives try the attacks that were published for other container engines.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Layers that a power failure has damaged, under this release or an earlier one.
+//! Tests of layers that a power failure has damaged, under this release or an earlier one.
 
 use std::fs;
 use std::path::{Path, PathBuf};

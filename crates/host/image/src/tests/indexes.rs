@@ -1,4 +1,4 @@
-//! Indexes, rate limits and oversized responses of registries.
+//! Tests of pulls with nested image indexes, and of registries that limit the rate or send oversized responses.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Tags that this host has from the swarm. Each use asks again, so a rebuild on another node is not missed.
+//! Fetches an image by its tag from another node of the swarm. Such a *borrowed* tag is looked up again at each use, so
+//! that a rebuild on the other node is not missed.
 
 use skep_model::reference::Reference;
 

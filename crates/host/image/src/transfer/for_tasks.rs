@@ -1,4 +1,5 @@
-//! Gets a task's image: from its registry with the first login that it takes, or else as another host's copy.
+//! Pulls the image of a task. It tries the registry with each known login, and if that fails, fetches another host's
+//! copy of the image.
 
 use skep_boxed::boxed;
 use skep_model::reference::Reference;

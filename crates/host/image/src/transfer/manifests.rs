@@ -1,4 +1,5 @@
-//! Reads manifests. Registries count each GET of one against their rate limits, so stored ones are used again.
+//! Fetches image manifests from a registry. Registries count each such GET against their rate limits, so a manifest
+//! that is already stored is used again.
 
 use skep_model::reference::Reference;
 

@@ -1,8 +1,8 @@
-//! Receives one layer from another host, which may send anything.
+//! Receives one image layer from another host, which is not trusted.
 //!
-//! The data is checked before any of it is unpacked, and waits in a file meanwhile. That file never puts the disk under
-//! pressure: it is given up at that mark, and the rest is only hashed. A layer that then proves right is asked for
-//! again, once room has been made for its size.
+//! The data is written to a temporary file, and its digest is checked before anything is unpacked. If that file would
+//! make the disk nearly full, the file is deleted and the rest of the data is only hashed. If the digest then proves
+//! right, space is freed for the layer, and the layer is requested again.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};

@@ -1,4 +1,5 @@
-//! Random archives, with links in all directions and damaged bytes, never change anything outside the layer.
+//! Property test: random archives, with links in all directions and damaged bytes, never change anything outside the
+//! layer.
 
 use proptest::prelude::*;
 use tar::{EntryType, Header};

@@ -1,6 +1,7 @@
-//! Files that change during a copy: which ones get a stamp, and when a change is an error.
+//! Detects source files that change while they are copied. In the last round, such a change is an error.
 //!
-//! Only a settled file gets a stamp. The target reads the others again in the next round.
+//! A file gets a *stamp*, which lets the next round skip it, only if any later write is sure to show in its ctime (see
+//! `settled.rs`). The target reads all other files again in the next round.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The first name under which a walk met each inode that has several.
+//! Tracks hard links while the source folder is walked: remembers the first path of each inode that has several names.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;

@@ -1,4 +1,5 @@
-//! The source's side: answers the target's requests. It remembers no file from one round to the next.
+//! The sending side of a folder copy: it answers the target's requests. It remembers no file from one round to the
+//! next.
 
 mod changes;
 mod links;

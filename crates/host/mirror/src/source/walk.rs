@@ -1,5 +1,5 @@
-//! The listing of the source, one folder after the other. One folder is open at a time and nothing recurses, so the
-//! depth of the tree costs neither descriptors nor stack.
+//! Lists the source folder for the target, one subfolder after the other. Only one folder is open at a time and nothing
+//! recurses, so a deep tree costs neither descriptors nor stack.
 
 use std::os::fd::{AsFd, OwnedFd};
 

@@ -1,5 +1,5 @@
-//! The changes that one batch of the listing calls for. All are planned before any is made, so that one sync of the
-//! journal covers them.
+//! Plans and applies the changes to the copy for one batch of the source's listing. All changes of a batch are planned
+//! before any is made, so that one sync of the undo journal covers them.
 
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! The target's memory between rounds: which inodes it has written, and which version of a source file each holds.
+//! The record that the receiving side of a copy keeps between rounds: which inodes it has written, and which version of
+//! a source file each of them holds.
 //!
 //! The key is the target's inode, not the path. So an entry stays true whatever happens to names and hard links, and
 //! has the same small size for every file.

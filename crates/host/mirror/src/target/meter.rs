@@ -1,4 +1,4 @@
-//! Counts a round's work, and reports its progress.
+//! Counts the work that a round of copying has done, and reports its progress.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! The target's side: drives the rounds.
+//! The receiving side of a folder copy. It drives the rounds, each of which brings the copy up to date once.
 //!
-//! A round has two passes over the source's listing. The survey removes what the source no longer has, and adds up the
-//! totals and the room that the copy needs. The second pass copies. A last round that follows another round skips the
-//! survey, to keep the pause short.
+//! A round has two passes over the source's listing. The first pass, the survey, removes what the source no longer has,
+//! and adds up the totals and the room that the copy needs. The second pass copies. A last round that follows another
+//! round skips the survey, to keep the pause short.
 
 mod batch;
 mod files;

@@ -1,4 +1,4 @@
-//! The room that a copy needs on the target's file system.
+//! Estimates the disk space that a copy needs on the target's file system.
 
 use crate::error::{Context, Error, Result};
 use crate::protocol::FileFacts;

@@ -1,4 +1,4 @@
-//! The changes of a round that may not be on disk yet.
+//! Tracks the files and folders that a round of copying has changed, so that only they need to be synced to disk.
 //!
 //! Syncing a file system also waits for every other writer on it, such as a busy database. A round that changed little,
 //! as a last round should, syncs only its own files and folders.

@@ -1,4 +1,4 @@
-//! Sources that change during a round, or without a trace in their times.
+//! Tests of source files that change during a round of copying, or whose timestamps do not show a change.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;

@@ -1,4 +1,5 @@
-//! Copies of folders that stand still: what is read, what is sent, and what is on disk afterwards.
+//! Tests of copying a folder that does not change meanwhile: what is read, what is sent, and what is on disk
+//! afterwards.
 
 use std::fs::{self, File};
 use std::os::fd::OwnedFd;

@@ -1,4 +1,4 @@
-//! Broken connections, full targets and files that cannot be read.
+//! Tests of broken connections, full targets and files that cannot be read.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,4 +1,4 @@
-//! Generated trees, with generated changes between rounds.
+//! Property tests: copies of generated file trees, with generated changes between the rounds.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};

@@ -1,4 +1,5 @@
-//! Interrupts the calling thread's work after each system call that changes a disk.
+//! Fault injection for tests: simulates a kill of the calling thread's work after any chosen system call that changes
+//! the disk.
 
 use std::cell::RefCell;
 use std::io;

@@ -1,4 +1,5 @@
-//! Both sides over a socket pair, on file systems of the test's own. Needs root, loop devices and `mkfs.ext4`.
+//! Tests that run the source and the target of a copy over a socket pair, on temporary file systems. They need root,
+//! loop devices and `mkfs.ext4`.
 
 mod changes;
 mod copies;

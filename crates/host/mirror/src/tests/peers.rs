@@ -1,4 +1,4 @@
-//! Peers that break the protocol. Each is a script of frames that ignores the answers.
+//! Tests with peers that break the protocol. Each such peer sends a fixed script of frames, and ignores the answers.
 
 use std::fs;
 use std::io::{self, Cursor, Read, Write};

@@ -1,4 +1,5 @@
-//! Updates and rollbacks that end at any point, by a kill, a power failure or a full disk.
+//! Tests that a copy recovers when an update or a rollback is interrupted at any point by a kill, a power failure or a
+//! full disk.
 
 use std::fs::{self, File, Permissions};
 use std::os::fd::AsRawFd;

@@ -1,4 +1,5 @@
-//! Updates that nothing interrupts: their cost, the order of their steps, and the source's hooks.
+//! Tests of transactional updates of a copy when nothing interrupts them: their cost, the order of their steps, and the
+//! source's hooks.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

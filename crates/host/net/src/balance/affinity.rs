@@ -1,4 +1,5 @@
-//! Rules that keep a client with its backend until it has been silent for some time.
+//! Session affinity: nftables rules that keep sending a client to the same backend until the client has been idle for
+//! some time.
 //!
 //! ```text
 //! set sticky-tcp-30080-10.0.0.7-80-60 { type ipv4_addr; timeout 60s }    # the clients of one backend
@@ -7,7 +8,8 @@
 //!                          numgen inc mod 2 0 update @sticky-… { ip saddr } dnat to 10.0.0.7:80; … }
 //! ```
 //!
-//! They come before the [rings](super::rings), which choose by a hash for the clients that find no room in a set.
+//! These rules come before the [ordinary balancing rules](super::rings). If a client finds no room in a set, those
+//! rules choose its backend by a hash.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

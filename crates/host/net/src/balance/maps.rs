@@ -1,4 +1,5 @@
-//! Balancers of a network with many services: a few rules, and one element of a map for each backend.
+//! nftables load balancing for a network with many services. It needs only a few rules, and one map element for each
+//! backend.
 //!
 //! ```text
 //! map net-4097-vips-2-256 { 10.0.1.2 . 0 : 10.0.1.12, 10.0.1.2 . 1 : 10.0.1.21, 10.0.1.4 . 0 : 10.0.1.41, … }
@@ -8,8 +9,9 @@
 //! chain net-4097-second { type nat hook output priority -97; … }  # the same rules
 //! ```
 //!
-//! Rings of the same length share a map and a rule. The choice is random, because with a shared counter a client that
-//! alternates between two services would always get the same backends. The chains of `rings` come earlier, and win.
+//! Services with the same number of backends share a map and a rule. The choice is random, because with a shared
+//! counter a client that alternates between two services would always get the same backends. The chains of `rings` come
+//! earlier, and win.
 //!
 //! The second chain makes changes hitless. A packet can run former rules against present maps, and find nothing. The
 //! kernel chooses the generation of the rules anew for each base chain, but not for a jump.

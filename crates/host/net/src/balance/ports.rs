@@ -1,4 +1,5 @@
-//! Rules that balance the ports of Kubernetes' Services, beside the VIPs in a container's table.
+//! nftables rules that balance the ports of Kubernetes Services. They are in a container's table, beside the rules for
+//! the virtual addresses (VIPs) of swarm services.
 //!
 //! ```text
 //! chain services { type nat hook output priority -99; meta l4proto tcp ip daddr . th dport vmap @services-tcp; … }

@@ -1,4 +1,5 @@
-//! Rules and maps that spread connections over backends: for VIPs in containers and for published ports of the host.
+//! nftables rules and maps that spread connections over backends. They serve the virtual addresses (VIPs) of services
+//! in containers, and the published ports of the host.
 //!
 //! ```text
 //! map vips { 10.0.1.2 : jump vip-10.0.1.2, 10.0.1.3 : jump vip-10.0.1.3, … }
@@ -16,7 +17,7 @@
 //! services would always get the same backends.
 //!
 //! Several rings share a map, because the kernel finds a map by comparing its name with those of all others. Not all
-//! rings share one, because for each new element the kernel looks at all rules that read the map.
+//! rings share the same map, because for each new element the kernel looks at all rules that read the map.
 //!
 //! Most updates change only elements. When a rule is added, the kernel checks everything that any chain of the table
 //! leads to, which takes a millisecond for a thousand services; for elements it does not. That is why a few backends

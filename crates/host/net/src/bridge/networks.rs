@@ -1,4 +1,5 @@
-//! List of this host's networks, as values without the kernel. Stored as JSON in one file.
+//! The list of this host's networks as plain data, which is stored as JSON in one file. Nothing here touches the
+//! kernel.
 
 use std::collections::BTreeMap;
 use std::io;

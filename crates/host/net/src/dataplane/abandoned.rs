@@ -1,4 +1,4 @@
-//! Cuts the connections to tasks that were given up with their host.
+//! Cuts the connections to tasks that the swarm has given up because their host is down.
 //!
 //! A dead host closes nothing. Its clients would wait for 15 minutes, or for ever, while the replacement runs.
 

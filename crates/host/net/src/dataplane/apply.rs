@@ -1,4 +1,5 @@
-//! The order in which a plan is applied, and its steps for balancers, the mesh and tracked connections.
+//! Applies a network plan to the kernel, step by step in a fixed order. The steps for the load balancers, the routing
+//! mesh and conntrack are in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! One container's part of the data plane: its endpoints on overlays, its balancers, and the return route into the
-//! mesh.
+//! The swarm networking inside one container's namespace: its interfaces on overlay networks, its load-balancing rules,
+//! and the route by which replies return to the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,8 +1,9 @@
-//! Keeps the maps of a [large network](super::large_networks) out of a container's start.
+//! Defers writing the load-balancing maps of a [large network](super::large_networks) until a container first uses that
+//! network, so that the container starts quickly.
 //!
 //! The container starts with a rule that holds its first packets to that network in a queue. A thread writes the maps
-//! when one arrives, and then lets the packets go on. After [`LATEST`] it writes them anyway, because a container must
-//! not depend on the daemon.
+//! when the first packet arrives, and then lets the packets go on. After [`LATEST`] it writes them anyway, because a
+//! container must not depend on the daemon.
 
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! Makes the host the gateway of its pods, and gives it a pod's balancers while a pod runs on its own network.
+//! Makes the host the gateway of its Kubernetes pods. While a pod uses the host's own network, the host also gets the
+//! load-balancing rules that a pod has.
 
 use std::io;
 use std::net::Ipv4Addr;

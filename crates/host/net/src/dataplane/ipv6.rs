@@ -1,5 +1,5 @@
-//! IPv6 rules of a container, on networks that have it: balancers, and who may connect to whom. They follow from the
-//! IPv4 ones.
+//! A container's IPv6 rules on networks with IPv6: load balancing, and who may connect to whom. They are derived from
+//! the container's IPv4 rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;

@@ -1,7 +1,8 @@
-//! Networks with so many services that a chain for each would slow down every container's start.
+//! Load balancing on *large networks*: networks with so many services that an nftables chain for each service would
+//! slow down every container's start.
 //!
-//! Their balancers are [maps](crate::balance::maps), which are computed once for all containers of the host. A
-//! container gets chains, and with them strict turns, only for the services that it has used.
+//! These networks are balanced by [maps](crate::balance::maps), which are computed once for all containers of the host.
+//! A container gets chains, and with them strict round robin, only for the services that it has used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,12 +1,13 @@
-//! Swarm networking in the host's kernel: takes a whole [`HostPlan`], compares it with the last one, and applies the
-//! difference.
+//! The data plane: swarm networking in the host's kernel. It takes a [`HostPlan`], which is the whole wanted state,
+//! compares it with the previous plan, and applies the difference.
 //!
 //! ```text
 //!   plan --> overlays put --> remote endpoints put --> balancers --> mesh --> endpoints pruned --> overlays removed
 //!                                                                                    '--> dead connections forgotten
 //! ```
 //!
-//! What is new exists before anything refers to it, and nothing refers to what is removed.
+//! In this order, a new object exists before anything refers to it, and an object is removed only when nothing refers
+//! to it any more.
 //!
 //! Decides the order in which overlays, balancers and the mesh change. Must not know how a plan came about, nor about
 //! this host's bridge networks.

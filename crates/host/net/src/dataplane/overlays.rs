@@ -1,4 +1,5 @@
-//! Creates and removes the overlays of a plan, with the tunnel of the encrypted ones and the member filter of the rest.
+//! Creates and removes the overlay networks that a plan asks for. It also updates the tunnel that carries encrypted
+//! overlays, and the filter that accepts VXLAN frames only from members of the swarm.
 
 use std::collections::BTreeSet;
 use std::io;

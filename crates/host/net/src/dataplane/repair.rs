@@ -1,7 +1,8 @@
-//! Restores what another program has changed in the kernel since the last plan was applied.
+//! Repairs the network configuration in the kernel after another program has changed it.
 //!
-//! Each part forgets what is missing in the kernel, and then everything is applied as for a new plan. Nothing is
-//! created here that `apply` does not create. Must not know what a plan is for.
+//! Each part of the data plane drops its record of the objects that are missing in the kernel. Then the last plan is
+//! applied again, which creates those objects. Nothing is created here that `apply` does not create. Must not know what
+//! a plan is for.
 
 use super::{ApplyReport, State};
 

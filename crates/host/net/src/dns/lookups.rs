@@ -1,4 +1,5 @@
-//! Counts containers' failed look-ups, by which the leader notices a dead name server or a mistyped name.
+//! Counts the failed DNS look-ups of containers. From these counts the leader notices a dead name server or a mistyped
+//! name.
 
 use std::collections::BTreeSet;
 

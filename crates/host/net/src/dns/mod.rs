@@ -1,4 +1,5 @@
-//! The container resolver: 127.0.0.11 in every sandbox on a network with names.
+//! The embedded DNS server of containers, at 127.0.0.11 as in Docker. The daemon serves it in every container that is
+//! on a network with names.
 //!
 //! ```text
 //! container: query to 127.0.0.11:53 --dnat--> socket bound inside the namespace, served here

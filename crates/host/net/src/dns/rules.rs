@@ -1,4 +1,5 @@
-//! Rules that redirect queries for 127.0.0.11 and for the Service `kube-dns` to our sockets.
+//! nftables rules that redirect a container's DNS queries, to 127.0.0.11 or to the Service `kube-dns`, to the daemon's
+//! resolver sockets.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! One container's resolver: its sockets, and the tasks that serve them.
+//! The DNS resolver of one container: its sockets, and the async tasks that serve them.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};

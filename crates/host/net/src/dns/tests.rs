@@ -1,3 +1,5 @@
+//! Tests of the DNS wire format: parsing queries, building replies, truncation, and malformed messages.
+
 use std::net::Ipv4Addr;
 
 use hickory_proto::op::{Message, Query, ResponseCode};

@@ -1,6 +1,8 @@
-//! Search for other programs' rules that keep connections from this host's own ports, with the command that opens them.
+//! Finds firewall rules of other programs that block incoming connections to this host's own ports, and suggests the
+//! command that opens those ports.
 //!
-//! Published ports are forwarded, and never meet these rules. The proxy and the swarm's own ports do.
+//! This concerns the proxy's ports and the swarm's own ports. Traffic to published ports is forwarded, and never meets
+//! these rules.
 
 use std::io;
 use std::net::Ipv4Addr;

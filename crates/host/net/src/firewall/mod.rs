@@ -1,4 +1,5 @@
-//! Ways for containers' packets past the rules of others: ufw, firewalld, a former dockerd, an administrator.
+//! Gets containers' packets through firewalls that skep does not own: ufw, firewalld, or rules from a former dockerd or
+//! an administrator.
 //!
 //! - [`forward`]: our rules in iptables' chain FORWARD, which ufw and Docker let drop what no rule accepts;
 //! - [`firewalld`]: asks firewalld to accept our bridges;

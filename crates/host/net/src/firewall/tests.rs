@@ -1,4 +1,4 @@
-//! Rulesets that people have, and what the search for obstacles reports about them.
+//! Tests of the search for firewall rules that drop containers' packets, with rulesets that are common on real hosts.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;

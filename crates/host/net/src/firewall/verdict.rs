@@ -1,8 +1,8 @@
 //! Prediction of what a ruleset does with a packet, without sending one.
 //!
-//! Rules are run as the kernel runs them, on a packet of which only some parts are known. A rule that asks for anything
-//! else may match or not. Only what is certain counts: a packet is not called dropped if some rule may have accepted it
-//! before, nor if the rule that drops it may not match, since such rules are made on purpose.
+//! Rules are run as the kernel runs them, on a packet of which only some parts are known. A rule that tests an unknown
+//! part may or may not match. Only what is certain counts: a packet is not called dropped if some rule may have
+//! accepted it before, nor if the rule that drops it may not match, since such rules are made on purpose.
 
 use std::net::Ipv4Addr;
 

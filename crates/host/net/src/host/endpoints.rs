@@ -1,4 +1,4 @@
-//! Connecting a sandbox to networks, and choosing its default route.
+//! Connects a container's network namespace (its sandbox) to networks, and chooses its default route.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,5 @@
-//! Shared state of the host's network side: networks, sandboxes, ports, firewall, and the locks around them.
+//! The shared state of container networking on this host: networks, containers' namespaces, ports and the firewall,
+//! with the locks around them.
 
 mod endpoints;
 mod pod_network;

@@ -1,4 +1,5 @@
-//! Finds the reasons why a host must not become the gateway of its pods.
+//! Checks whether a host can safely become the gateway of its Kubernetes pods. For example, the pods' subnet must not
+//! hide a LAN.
 
 use std::collections::BTreeSet;
 use std::io;

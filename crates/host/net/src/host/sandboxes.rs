@@ -1,4 +1,5 @@
-//! Creating and removing sandboxes, and adopting them after a restart of the daemon.
+//! Creates and removes *sandboxes*, which are containers' network namespaces with their interfaces, and adopts them
+//! after a restart of the daemon.
 //!
 //! ```text
 //! setup:     addresses -> namespace -> bridge endpoints -> overlays -> way out -> ports -> resolver -> record

@@ -1,9 +1,9 @@
-//! Aliases: addresses by which the host's own namespace reaches the endpoints of the ingress network. They are in
-//! 240.0.0.0/4, which no network uses.
+//! Stateless address translation between the host and the ingress network. The host reaches each endpoint of that
+//! network by an *alias*: an address in 240.0.0.0/4, which no network uses.
 //!
 //! With its own subnet, the ingress network would hide whatever else has these addresses: a gateway, a name server,
 //! another interface of the host. So the addresses in packets and ARP messages are rewritten as they pass the host's
-//! leg:
+//! interface on the ingress network:
 //!
 //! ```text
 //!   host's namespace                               ingress network 10.0.0.0/24

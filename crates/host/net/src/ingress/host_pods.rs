@@ -1,11 +1,12 @@
-//! Rules for backends on a host's own network. The plan names such a pod by the address of its host's leg.
+//! Routing mesh rules for backends that are pods on a host's own network. The plan identifies such a pod by the address
+//! of its host's *leg*, which is that host's interface on the ingress network.
 //!
 //! ```text
 //!   client -> other host:30080 --dnat, masquerade--> leg of the pod's host:8123 --dnat--> the pod's host:8123
 //!   client -> the pod's host:30080 --dnat--> the pod's host:8123
 //! ```
 //!
-//! A host that has such a pod gives it all its clients, with their own addresses.
+//! A host that runs such a pod sends all its own clients to that pod, and keeps their source addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,8 @@
-//! Keeps IPv6 clients from a port with source ranges on which a pod of the host's network listens itself. The ranges
-//! name IPv4 addresses. On all other ports the relay has the socket, and turns these clients away.
+//! Blocks IPv6 clients on a port that is limited to some source ranges, if a pod on the host's network listens on that
+//! port itself.
+//!
+//! The ranges name IPv4 addresses, so no IPv6 client is allowed. All other ports need no rule: there the relay process
+//! has the socket, and turns IPv6 clients away.
 
 use super::Ports;
 use crate::nft::{

@@ -1,4 +1,5 @@
-//! The host's leg: its interface on the ingress network.
+//! Creates the host's interface on the ingress network, which the code calls its *leg*. The routing mesh forwards
+//! connections to tasks through this interface.
 
 use std::error::Error;
 use std::io;

@@ -1,4 +1,4 @@
-//! Rules that keep a published port to some clients, or to some addresses of the host.
+//! nftables rules that restrict a published port to some client addresses, or to some addresses of the host.
 //!
 //! ```text
 //! chain limits { tcp dport 5432 jump limits-tcp-5432-from }

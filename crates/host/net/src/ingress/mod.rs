@@ -1,14 +1,15 @@
-//! The routing mesh on this host: published ports of services, on every host whether it runs a task or not.
+//! The routing mesh on this host. It makes a service's published port answer on every host, whether or not that host
+//! runs a task of the service.
 //!
 //! ```text
 //!   client -> host:8080 --dnat--> ing-<tag> --(ingress overlay)--> task:80
 //!   client <- host:8080 <-------- ing-<tag> <-(same host's MAC)--- task
 //! ```
 //!
-//! The host has an interface on the ingress network, its leg. A connection to a published port goes through it to a
-//! task on any host, and keeps its client's address and port. The task answers through the host that forwarded the
-//! connection, which it recognizes by the MAC ([`task`]). In the host's own namespace the ingress network has other
-//! addresses than its own, and so hides no network of the host ([`alias`]).
+//! The host has an interface on the ingress network, called its *leg*. A connection to a published port goes through it
+//! to a task on any host, and keeps its client's address and port. The task answers through the host that forwarded the
+//! connection, which it recognizes by the MAC ([`task`]). The host's own namespace sees the ingress network under
+//! translated addresses, so that it hides no network of the host ([`alias`]).
 //!
 //! The module `relay` carries what rules cannot translate: all traffic of IPv6 clients, TCP connections to ports
 //! whose tasks want a PROXY protocol header, and ports with backends outside the swarm.

@@ -1,4 +1,4 @@
-//! Rules of the mesh in the host's namespace.
+//! nftables rules of the routing mesh in the host's namespace. They send connections to a published port on to a task.
 //!
 //! ```text
 //! map ports-tcp { 8080 : jump tcp-8080 }
@@ -8,13 +8,12 @@
 //!     meta l4proto tcp th dport @loopback-tcp accept; fib daddr type local jump ports }
 //! chain output { … the same, for this host's own clients; those of 127.0.0.0/8 also reach @loopback-tcp }
 //! chain postrouting { type nat hook postrouting priority 100;
-//!     oifname ing ct status dnat ip saddr @endpoints masquerade                  # an address of the host's network
-//! too
-//!     oifname ing ct status dnat meta l4proto tcp ct original proto-dst @masqueraded-tcp masquerade   # asked for by
-//! label
+//!     oifname ing ct status dnat ip saddr @endpoints masquerade    # an address of the host's network too
+//!     oifname ing ct status dnat meta l4proto tcp ct original proto-dst @masqueraded-tcp masquerade   # set by a label
 //!     oifname ing ct status dnat fib saddr type local masquerade }        # 127.0.0.1 means nothing to a task
-//! chain refuse { type filter hook input priority 0; meta l4proto udp th dport @published-udp goto rejected }   # no
-//! backend chain guard { type filter hook prerouting priority -150; iifname ing ct state invalid,new drop }
+//! chain refuse { type filter hook input priority 0;
+//!     meta l4proto udp th dport @published-udp goto rejected }            # no backend
+//! chain guard { type filter hook prerouting priority -150; iifname ing ct state invalid,new drop }
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,9 @@
-//! Return route from a task to the host that forwarded a mesh connection, inside the task's namespace.
+//! Routes a task's replies back through the host that has forwarded the connection in the routing mesh. The rules are
+//! inside the task's namespace.
 //!
 //! ```text
-//! table ip: chain mesh-zone { iifname eth1 meta mark set ether saddr map @mesh-nodes  ct original zone set <its lower
-//! half> }
+//! table ip: chain mesh-zone { iifname eth1 meta mark set ether saddr map @mesh-nodes
+//!                             ct original zone set <its lower half> }
 //!           chain mesh-in  { iifname eth1 ct state new ct mark set ether saddr map @mesh-nodes }
 //!           chain mesh-out { type route hook output; ct direction reply ct mark & bit != 0 meta mark set ct mark }
 //!           chain mesh-udp { ct mark & bit != 0 meta l4proto udp ip saddr != <subnet> dnat to <default address> }

@@ -1,4 +1,4 @@
-//! Addresses, routes and policy rules.
+//! rtnetlink requests for addresses, routes and policy routing rules.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

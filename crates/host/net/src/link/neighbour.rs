@@ -1,4 +1,4 @@
-//! Permanent neighbour and forwarding entries, many in one call.
+//! Writes permanent neighbour (ARP) and bridge forwarding entries over rtnetlink, many in one call.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! Differences between the IP versions, for rules and tracked connections.
+//! A trait over IPv4 and IPv6 addresses, so that the code for nftables rules and for conntrack serves both IP versions.
 
 use std::fmt::{Debug, Display};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,5 @@
-//! Conditions in other programs' rules that skep reads and never writes: ranges, and iptables' matches for ports and
-//! connection states.
+//! Decodes the conditions in other programs' nftables rules that skep reads but never writes: ranges, and iptables'
+//! matches for ports and connection states.
 //!
 //! The data of a match is a C structure of the kernel, in the host's byte order.
 

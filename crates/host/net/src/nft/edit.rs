@@ -1,4 +1,5 @@
-//! Changes to tables that other programs write, too, such as `ip filter` of iptables. Only what an edit names changes.
+//! Edits single rules and chains in nftables tables that other programs also write, such as iptables' `ip filter`.
+//! Everything else in such a table stays as it is.
 
 use super::encode::{Batch, Encoder, message};
 use super::expr::Rule;

@@ -1,4 +1,4 @@
-//! Expressions of the kernel's rules, and the phrases that our rulesets consist of.
+//! nftables expressions as Rust values, and builders for the common matches of our rules, such as `ip saddr ADDRESS`.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;

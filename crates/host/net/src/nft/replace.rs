@@ -1,4 +1,4 @@
-//! Replacement of a table without a moment in which packets find no rules.
+//! Replaces an nftables table so that there is no moment in which packets find no rules.
 
 use super::{Family, NftError, NftSocket, removal};
 

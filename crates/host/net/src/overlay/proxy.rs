@@ -1,5 +1,6 @@
-//! The proxy's interface on an overlay. Both ends of its veth pair are in the overlay's own namespace, so the host gets
-//! no route into the overlay, and the interface goes when the overlay does.
+//! Creates the interface through which the built-in proxy reaches an overlay network. Both ends of its veth pair are in
+//! the overlay's own namespace. So the host gets no route into the overlay, and the interface is removed with the
+//! overlay.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -1,5 +1,6 @@
-//! Remembers the ceded ports over a restart of the daemon, which would otherwise take them from the running proxy when
-//! it adopts the containers.
+//! Stores the list of *ceded* ports: published ports that a service or a container has handed over to the built-in
+//! proxy. Without the list, a restarted daemon would take these ports from the running proxy when it adopts the
+//! containers.
 
 use std::io;
 use std::path::Path;

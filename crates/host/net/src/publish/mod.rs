@@ -1,4 +1,4 @@
-//! Host ports of containers: chosen, reserved by a bound socket, and released.
+//! Published ports of containers: chooses a host port, reserves it by binding a socket, and releases it.
 //!
 //! An IPv4 socket receives nothing: [`crate::bridge::rules`] redirect packets before they reach it. It keeps other
 //! programs from taking the port, and shows if another program already has it. An IPv6 socket does receive what no rule

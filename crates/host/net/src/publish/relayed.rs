@@ -1,5 +1,5 @@
-//! IPv6 ports of containers. The relay serves them for what no rule can translate: packets to another IP version, or
-//! from `::1`. As with Docker's userland proxy, the container sees the host as its client.
+//! Published IPv6 ports of containers. The relay process serves them for traffic that no nftables rule can translate:
+//! from IPv6 to IPv4, or from `::1`. As with Docker's userland proxy, the container sees the host as its client.
 
 use std::io;
 use std::net::SocketAddr;

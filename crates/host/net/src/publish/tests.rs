@@ -1,3 +1,5 @@
+//! Tests of how published host ports are chosen, reserved, relayed for IPv6, and released.
+
 use super::*;
 
 fn request(port: (u16, u16), protocol: Protocol) -> PublishRequest {

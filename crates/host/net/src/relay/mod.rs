@@ -1,5 +1,6 @@
-//! Relay for the traffic to published ports that no rule can translate: that of IPv6 clients to IPv4 backends,
-//! connections that must begin with a PROXY protocol header, and traffic to machines outside the swarm.
+//! The relay: a userland proxy for traffic to published ports that nftables cannot translate. It carries traffic from
+//! IPv6 clients to IPv4 backends, connections that must begin with a PROXY protocol header, and traffic to machines
+//! outside the swarm.
 //!
 //! ```text
 //!   client --> host:8080 --> skep-relay --> a task on the ingress network, or a container on a bridge

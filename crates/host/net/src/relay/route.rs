@@ -1,4 +1,5 @@
-//! Routes of relayed ports, and the choice of a client's backend. It works like the rules that balance all others.
+//! The routing table of the relay (the userland proxy): the backends of each port, and the choice of a backend for a
+//! client. The choice works as in the nftables rules that balance all other ports.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

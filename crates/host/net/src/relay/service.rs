@@ -1,4 +1,5 @@
-//! The relay's process: serves the sockets that have backends, and makes the others refuse like any closed port.
+//! The process of the relay (the userland proxy). It serves the ports that have backends. A port without backends
+//! refuses clients, like any closed port.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,3 +1,6 @@
+//! Tests of the relay (the userland proxy): ports follow their backends, and survive restarts of the daemon and of the
+//! relay.
+
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Record of a sandbox, as stored on disk.
+//! The record on disk of a container's network sandbox. A restarted daemon adopts the sandbox from this record.
 
 use std::io;
 use std::net::Ipv4Addr;

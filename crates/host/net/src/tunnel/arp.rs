@@ -1,4 +1,5 @@
-//! Replies to ARP requests. No request leaves the host, since a MAC follows from its address.
+//! Answers ARP requests on an encrypted overlay locally. No request needs to leave the host, because an endpoint's MAC
+//! is computed from its IP address.
 
 use std::net::Ipv4Addr;
 

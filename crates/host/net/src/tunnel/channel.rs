@@ -1,4 +1,5 @@
-//! State of a pair of hosts on one network. Each direction has a lock, since one thread sends and another receives.
+//! The encryption state between this host and one peer on one overlay network. Each direction has its own lock, since
+//! one thread sends and another receives.
 
 use std::net::Ipv4Addr;
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! With `network.anywhere`, a label precedes every datagram, because an address no longer identifies a host.
+//! The header that precedes every tunnel datagram under the setting `network.anywhere`. This *label* names the sender
+//! and the receiver, because behind NAT an address no longer identifies a host.
 //!
 //! ```text
 //!   0      version 2 (high four bits), cargo (low four)

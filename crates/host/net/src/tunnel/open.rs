@@ -1,4 +1,5 @@
-//! Receiving side of a pair of hosts on one network.
+//! Decrypts and authenticates the tunnel's datagrams from one peer on one network. An *association* is one side's
+//! session, with a random id and a key of its own.
 //!
 //! A datagram is accepted if the peer sealed it for this side's present association and it was not received before.
 //! Each association belongs to one association of the peer: when the peer starts a new one, so does this side. So

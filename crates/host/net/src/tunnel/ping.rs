@@ -1,4 +1,4 @@
-//! Seals the messages by which hosts test their paths.
+//! Encrypts and decrypts the pings with which hosts test the network paths between them.
 //!
 //! After the label come the key's generation, 16 random bytes, the sealed message and its tag. The random bytes give
 //! each message a key of its own, so a ping needs no handshake. `skep_paths` makes replays harmless.

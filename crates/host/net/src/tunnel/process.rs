@@ -1,4 +1,5 @@
-//! The tunnel as a companion process, so that encrypted overlays go on without the daemon (ADR 0035).
+//! Runs the tunnel of encrypted overlays in a separate process, so that their traffic goes on while the daemon is down
+//! (ADR 0035).
 
 use std::collections::BTreeMap;
 use std::io;

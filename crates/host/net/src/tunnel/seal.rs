@@ -1,7 +1,8 @@
-//! Sending side of a pair of hosts on one network.
+//! Encrypts the tunnel's datagrams to one peer on one network.
 //!
-//! Datagrams are sealed with AES-256-GCM, under a key that only this association has. So its counter is a nonce that
-//! never repeats: a restarted daemon, or a host that returns to a network, has a new association and with it a new key.
+//! Datagrams are sealed with AES-256-GCM. Each *association*, which is one session of a sender, has a key of its own,
+//! so its counter is a nonce that never repeats. A restarted daemon, or a host that returns to a network, starts a new
+//! association and with it gets a new key.
 
 use std::net::Ipv4Addr;
 

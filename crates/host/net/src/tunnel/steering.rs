@@ -1,4 +1,5 @@
-//! Carries out what [`skep_paths`] decides: sends its pings, relays, and tells the tunnel where a peer is now.
+//! Steers the tunnel's traffic between hosts behind NAT, as [`skep_paths`] decides. It sends the pings that test paths,
+//! relays datagrams for other hosts, and tells the tunnel each peer's present address.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Mutex;

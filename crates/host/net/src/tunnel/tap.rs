@@ -1,4 +1,5 @@
-//! TAP device of an encrypted network: a port of its bridge whose other end is the tunnel.
+//! The TAP device of an encrypted overlay. It is a port of the overlay's bridge, and the tunnel process reads and
+//! writes its frames.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! Datagrams between two hosts: which are accepted, and which are dropped.
+//! Tests of which datagrams the encrypted tunnel accepts and which it drops, such as forged or replayed datagrams.
 
 use std::net::Ipv4Addr;
 

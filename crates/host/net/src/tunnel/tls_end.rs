@@ -1,4 +1,5 @@
-//! The daemon's end of a path over TLS. To the tunnel it is one more UDP address of the peer, on loopback.
+//! Carries the tunnel's datagrams to a peer over a TLS connection of the daemon. The tunnel sees this connection as one
+//! more UDP address of the peer, on loopback.
 //!
 //! The connection carries batches: sealed datagrams, each after its length in two big-endian bytes.
 

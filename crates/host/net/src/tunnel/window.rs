@@ -1,4 +1,5 @@
-//! Replay window: the counters of an association that were received.
+//! Anti-replay window of the encrypted tunnel. It records which packet counters have been received, so that no datagram
+//! is accepted twice.
 
 const WORDS: u64 = 32;
 /// Distance behind the highest counter up to which others are still accepted.

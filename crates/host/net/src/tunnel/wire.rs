@@ -1,4 +1,5 @@
-//! Format of the datagrams between two hosts. Numbers are big-endian.
+//! Wire format of the encrypted tunnel's datagrams. An *association* is one host's session with a peer, with a random
+//! id and its own key. Numbers are big-endian.
 //!
 //! ```text
 //!   0        version (high four bits), kind (low four)

@@ -1,4 +1,5 @@
-//! The daemon's side of a companion: finds it, starts it, replaces it, and starts it again if it dies.
+//! The daemon's handle of a *companion*, a helper process that carries traffic and outlives the daemon. The handle
+//! finds or starts the process, replaces it, and starts it again if it dies.
 
 use std::fs::DirBuilder;
 use std::io;

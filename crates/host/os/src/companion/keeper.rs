@@ -1,5 +1,5 @@
-//! The companion that keeps copies of the daemon's listening sockets. It reads nothing from them: connections and
-//! datagrams wait in the kernel until the next daemon has taken the sockets back.
+//! A helper process that keeps copies of the daemon's listening sockets open while the daemon restarts. It reads
+//! nothing from them: connections and datagrams wait in the kernel until the next daemon has taken the sockets back.
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};

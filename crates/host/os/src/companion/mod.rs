@@ -1,8 +1,9 @@
 //! Companions: processes that carry traffic for the daemon and outlive it (ADR 0035).
 //!
 //! A companion runs the daemon's own program, and listens on a socket in `<exec root>/companions/`, which only root can
-//! reach. The daemon sends it its whole inputs whenever they change. A daemon of another build sends none: it starts a
-//! new process and passes it the old one's sockets. So the inputs need no stable format.
+//! reach. The daemon sends the companion its whole configuration whenever that changes. A daemon of another build does
+//! not configure the old companion: it starts a new process and passes it the old process's sockets. So the
+//! configuration needs no stable format.
 //!
 //! Read first: [`Companion`] (the daemon's side), then [`Service`] (the process).
 

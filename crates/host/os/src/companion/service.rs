@@ -1,4 +1,5 @@
-//! Main loop of a companion's process. It serves one daemon at a time.
+//! Main loop of a *companion*, a helper process that carries traffic and outlives the daemon. It serves one daemon at a
+//! time.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! The `getaddrinfo` that all code of the program calls. [`crate::names`] has the rule.
+//! skep's replacement for `getaddrinfo`, which all code in the binary calls. [`crate::names`] explains how it resolves
+//! a name.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::sync::Once;

@@ -1,4 +1,5 @@
-//! The steps that a request or a TCP connection takes in addition if its service is measured.
+//! The extra steps for a request or a TCP connection to a service that is autoscaled or has a canary: waking the
+//! service, choosing between the canary and the old tasks, and counting the result.
 
 use std::net::IpAddr;
 use std::sync::Arc;

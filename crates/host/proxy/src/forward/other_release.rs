@@ -1,5 +1,5 @@
-//! Finds a page's scripts, styles and images during a deploy. Their names often have a hash, so only the release that
-//! has sent the page has them.
+//! During a deploy, asks a task of the other release for a script, style or image that the first task lacks. The names
+//! of such files often contain a hash, so only the release that has served the page has them.
 
 use std::time::Duration;
 

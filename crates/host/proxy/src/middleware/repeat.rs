@@ -1,5 +1,5 @@
-//! The time limit and the retries of a VirtualService's route. Unlike the proxy's own attempts, these repeat a request
-//! of any method, and also one that was answered.
+//! Applies the timeout and the retries of a route in an Istio `VirtualService`. Unlike the proxy's own retries, these
+//! repeat a request of any method, even if a backend has answered it.
 
 use std::time::Duration;
 

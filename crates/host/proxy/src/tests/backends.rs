@@ -1,4 +1,4 @@
-//! The choice of a task, and what happens to a request when its task fails.
+//! Tests of how the proxy chooses a backend, and of what happens to a request when its backend fails.
 
 use std::sync::atomic::Ordering::Relaxed;
 

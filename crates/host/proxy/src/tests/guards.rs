@@ -1,4 +1,5 @@
-//! Spellings of a guarded path or host, sent through this proxy, Traefik and nginx.
+//! Tests that no unusual spelling of a protected path or host gets past the protection. The requests go through this
+//! proxy, Traefik and nginx.
 
 use std::net::SocketAddr;
 

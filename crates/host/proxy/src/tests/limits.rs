@@ -1,4 +1,4 @@
-//! Limits of rates, parallel requests, sizes and times.
+//! Tests of the proxy's limits on request rates, parallel requests, sizes and times.
 
 use http_body_util::StreamBody;
 use hyper::body::Frame;

@@ -1,4 +1,4 @@
-//! Middlewares that change requests and responses, or let only some clients pass.
+//! Tests of middlewares that change requests and responses, or let only some clients pass.
 
 use std::io::Read;
 

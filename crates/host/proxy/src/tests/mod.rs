@@ -1,5 +1,5 @@
-//! The whole proxy, configured by labels, between a client and servers of the test. Everything is on loopback and needs
-//! no root.
+//! Tests of the whole proxy, configured by labels, between a test client and test servers. Everything is on loopback
+//! and needs no root.
 
 mod backends;
 mod certificates;

@@ -1,4 +1,4 @@
-//! Clients and a task that read and write bytes themselves, for exchanges that hyper would refuse or hide.
+//! Test clients and a test backend that read and write raw bytes, for exchanges that hyper would refuse or hide.
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader};
 

@@ -1,4 +1,4 @@
-//! Which service gets a request, and what its task is told about the client.
+//! Tests of which service gets a request, and what its task is told about the client.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -1,4 +1,5 @@
-//! A task for the proxy to send requests to. It records them and answers with its name, unless the path says otherwise.
+//! A mock backend for the proxy's tests. It records each request and answers with its own name, unless the path asks
+//! for another answer.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};

@@ -1,4 +1,4 @@
-//! Requests and responses that are untidy, and interim responses.
+//! Tests of malformed or unusual requests and responses, and of interim (1xx) responses.
 
 use tokio::io::BufReader;
 

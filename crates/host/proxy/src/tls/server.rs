@@ -1,4 +1,5 @@
-//! Turns the proxy's secrets into TLS configurations, and chooses the certificate for a name.
+//! The proxy's TLS server side: builds TLS configurations from its certificates and keys, and chooses the certificate
+//! for a requested name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};

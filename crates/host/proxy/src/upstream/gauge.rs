@@ -1,4 +1,5 @@
-//! Counts the requests of a service that is scaled or has a canary, and holds them while it is asleep.
+//! Counts the requests of a service that is autoscaled or has a canary. While the service is scaled to zero, it holds
+//! requests until a task is ready.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,5 +1,6 @@
-//! Adds a note to each request in a stream of HTTP/2: a last header with the id of the request's stream, which interim
-//! responses need, and with the escaped target if hyper would refuse the client's.
+//! Adds an internal header to each HTTP/2 request before hyper parses it. The header has the request's stream id, which
+//! interim (1xx) responses need. If hyper would refuse the request's target, it also has an escaped form of that
+//! target.
 //!
 //! The escaped target cannot simply replace `:path`. It is longer, and hyper's table of headers would then drop entries
 //! that the client still refers to.

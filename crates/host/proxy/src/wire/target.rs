@@ -1,4 +1,4 @@
-//! Makes a request's target acceptable to hyper.
+//! Escapes the bytes in a request's target (its path and query) that hyper would refuse.
 
 /// Escapes the bytes of a target that hyper refuses. Returns `None` if there are none. Control characters and spaces
 /// stay, so that hyper refuses them.

@@ -1,4 +1,4 @@
-//! Access to one entry of a folder, for both directions.
+//! Access to one entry of a folder, for both packing and unpacking.
 
 use std::fs::File;
 use std::fs::Metadata;

@@ -1,4 +1,4 @@
-//! Packs a folder as it was at one moment.
+//! Packs a folder into a tar, and fails if the folder changes meanwhile.
 //!
 //! The folder is walked three times: for a survey, to pack it, and to check it. If the last walk finds every entry as
 //! the first did, no entry changed in between. Only then does the tar get its end marker.

@@ -1,4 +1,4 @@
-//! Folders through a tar, and tars that must be refused.
+//! Tests that a folder is unchanged after it is packed and unpacked, and that unsafe tars are refused.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Visits the chosen parts of a folder, always in the same order.
+//! Walks a folder, or chosen paths below it, for packing. The order is always the same.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -1,4 +1,5 @@
-//! The bodies that chat services take. Sentences quote users' text, so none may become markup or a mention.
+//! Formats alerts for Slack, Discord, Telegram and Teams. An alert can quote text from users, so no text may turn into
+//! markup or a mention.
 
 use serde_json::{Value, json};
 

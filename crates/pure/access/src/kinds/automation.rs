@@ -1,4 +1,5 @@
-//! The rules for a spec's labels of automation, and the requests that steer it.
+//! Checks a service's automation labels (schedules, autoscaling, canaries and so on), and admits manual requests such
+//! as running a scheduled job now.
 
 use skep_model::Timestamp;
 use skep_model::automation::canary::{self, TrialVerdict};

@@ -1,4 +1,5 @@
-//! Starts backups. The leader carries a run out, and reports each volume's result in its status.
+//! Admits a request to back volumes up. The leader then runs the backup, and records each volume's result in the status
+//! of the run.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Ends the work on a volume that a user may end: a requested move, and backups, restores and upkeep.
+//! Cancels work in progress on a volume: a move that a user requested, a backup, a restore, or the maintenance of its
+//! backup repository.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! The one list of a volume's earlier states. Every way back reads it, so that none passes a newer state over in
-//! silence (ADR 0057).
+//! Lists the earlier states to which a volume can return: kept copies, standbys and backup snapshots (ADR 0057).
+//!
+//! Every command that brings old data back reads this list, so that no command skips a newer state without saying so.
 
 use std::time::Duration;
 

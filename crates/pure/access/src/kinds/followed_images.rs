@@ -1,8 +1,10 @@
-//! Makes all tasks of a service run one image, and moves that pin when Docker would run a newer build (ADR 0019).
+//! Pins a service's image to a digest, so that all its tasks run the same build. The pin moves when Docker would run a
+//! newer build (ADR 0019).
 //!
-//! A tag that comes without a digest gets one that the API does not show. It moves with each update that replaces the
-//! tasks anyway. An id that the docker CLI got for a tag moves only with `--force`. Other digests stay, and so do the
-//! pins of `skep deploy`.
+//! - A tag without a digest gets a pin that the API does not show. This pin moves with each update that replaces the
+//!   tasks anyway.
+//! - An image id that the docker CLI has resolved from a tag moves only with `--force`.
+//! - Other digests never move, and neither do the pins of `skep deploy`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Keeps an operator from running or mounting the images and shipped files of other stacks.
 //!
-//! A node takes an image's id after any name, and every role can list ids. So a name proves nothing: the check is on
-//! the specs as they will be stored, and asks the nodes what each new name leads to.
+//! A node accepts an image id after any name, and every role can list ids. So an image's name proves nothing. The check
+//! looks at the specs as they will be stored, and asks the nodes which image each new name refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
 

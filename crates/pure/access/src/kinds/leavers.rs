@@ -1,4 +1,5 @@
-//! Removes an account with what it has made, and says which keys its user may have kept.
+//! Removes a user's account and the tokens that it created, and lists the keys that the user may have copied and that
+//! should be changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

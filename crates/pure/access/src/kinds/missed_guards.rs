@@ -1,5 +1,6 @@
-//! Refuses a service whose password, allow-list or forward-auth leaves its site open. One that runs so already may
-//! stay, with a warning, so that it can still be scaled and updated.
+//! Refuses a service whose labels define a password, an allow-list or a forward-auth, but still leave its site open.
+//!
+//! A service that already runs like this only gets a warning, so that it can still be scaled and updated.
 
 use std::collections::BTreeMap;
 

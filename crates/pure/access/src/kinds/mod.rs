@@ -1,5 +1,7 @@
-//! The rules of each kind of object. Every function authorizes first, then validates and resolves, and asks for an
-//! expensive fact last.
+//! The admission rules for each kind of object: services, networks, secrets, stacks and so on.
+//!
+//! Every function first authorizes the caller, and then validates the request and resolves its names. It asks for
+//! expensive facts, such as a registry's answer, last.
 
 pub(crate) mod accounts;
 pub(crate) mod automation;

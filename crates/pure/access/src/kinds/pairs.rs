@@ -1,4 +1,5 @@
-//! Keeps commands from giving up writes that the two copies of a replicated volume would keep (ADR 0054).
+//! Checks commands on a replicated volume, such as a promotion, so that they discard no write that the volume's two
+//! copies would have kept (ADR 0054).
 
 use skep_model::NodeId;
 use skep_model::node::{Node, Role};

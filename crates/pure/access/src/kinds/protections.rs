@@ -1,4 +1,4 @@
-//! Changes the policy of one volume by its name, whether or not a service uses it.
+//! Changes the backup policy of one volume, given by its name, whether or not a service uses the volume.
 
 use std::sync::Arc;
 

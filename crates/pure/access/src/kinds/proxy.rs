@@ -1,4 +1,4 @@
-//! Updates the proxy's settings, and has failed orders of certificates repeated.
+//! Updates the proxy's settings, and admits requests to retry failed certificate orders.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Sets the quotas of stacks, and holds operators' writes to them.
+//! Sets the resource quotas of stacks, and refuses an operator's write that would exceed a quota.
 //!
-//! A quota counts the most that the specs allow, such as the upper bound of autoscaling. So it is checked once, at the
-//! door, and the leader never has to refuse a task.
+//! A quota counts the most that the specs allow, such as the upper bound of autoscaling. So it is checked only when a
+//! spec is written, and the leader never has to refuse a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 

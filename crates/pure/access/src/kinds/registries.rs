@@ -1,4 +1,4 @@
-//! Stores and removes the logins of registries. Those of the whole swarm need an admin.
+//! Stores and removes registry logins. Only an admin may change a login that applies to the whole swarm.
 
 use skep_model::access::Role;
 use skep_model::reference::Reference;

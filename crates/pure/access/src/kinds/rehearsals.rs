@@ -1,4 +1,5 @@
-//! Steers a swarm that was restored from a backup: repeats the steps that have failed, and ends its rehearsal.
+//! Admits the commands for a swarm that was restored from a backup: retrying the failed steps of the recovery, and
+//! ending the rehearsal, which declares the swarm to be production.
 
 use skep_model::Timestamp;
 use skep_model::backup::{Recovery, RecoveryStep, StepState, Target};

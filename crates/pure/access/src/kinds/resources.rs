@@ -1,4 +1,5 @@
-//! Writes that are the same for every kind of resource. They need an admin.
+//! Creates, replaces and removes resources of any kind, which are skep's own objects in the store. Only an admin may
+//! use these generic writes.
 
 use skep_model::access::check_name;
 use skep_model::resource::{Resource, ResourceKey};

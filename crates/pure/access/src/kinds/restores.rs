@@ -1,5 +1,7 @@
-//! Starts restores. The reply's warnings say which snapshot replaces what, so that a client can show them before it
-//! asks. The swarm needs no record of the volumes: it may be a new one.
+//! Admits a request to restore volumes from a backup.
+//!
+//! The warnings in the reply say which snapshot replaces which data, so that a client can show them before it asks for
+//! confirmation. The swarm need not know the volumes, because it may be a new swarm.
 
 mod choose;
 pub(crate) mod recovery;

@@ -1,4 +1,5 @@
-//! Records whose choice it was that a service rolls back after a failed update. That user's rights then apply.
+//! Records whether an admin or an operator set a service's failure action to `rollback`. An automatic rollback is later
+//! checked with that role's rights.
 
 use skep_model::access::Role;
 use skep_model::service::{Chooser, FailureAction, ServiceSpec, UpdateConfig};

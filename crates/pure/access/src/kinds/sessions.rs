@@ -1,4 +1,5 @@
-//! Writes that every role may make for itself: signing in and out, and changing the own password.
+//! Admits the writes that users of every role may make for themselves: signing in and out, and changing their own
+//! password.
 
 use skep_model::access::{Account, EndedSession, OpenSession, SecondFactor};
 use skep_model::resource::{Resource, Stored};

@@ -1,4 +1,6 @@
-//! Promotes a standby (ADR 0031). The volumes of its group show one moment, so all are promoted or none.
+//! Promotes a standby, the spare copy of a volume on another node, to be the volume's data (ADR 0031).
+//!
+//! Volumes that are mounted together were copied at the same moment, so all of them are promoted or none.
 
 use skep_model::resource::{Resource, Stored};
 use skep_model::time::in_words;

@@ -1,4 +1,7 @@
-//! Passes a change of a template service on to the pods that use it, in the same batch and with the caller's rights.
+//! Updates the pods that use a template service when that service changes.
+//!
+//! A template service defines a container that runs in the pods of other services. The updates are in the same batch,
+//! and are checked with the caller's rights.
 
 use skep_model::automation::cron::is_one_off;
 use skep_model::pod::labels::PodLabels;

@@ -1,5 +1,7 @@
-//! Checks the labels that ask for two copies of a volume (ADR 0054). Only a new request is refused, so that a service
-//! can be deployed again whatever has happened to the hosts.
+//! Checks the labels that ask for a replicated volume with two copies (ADR 0054).
+//!
+//! Only a new request for two copies can be refused, so that a service can always be deployed again, whatever has
+//! happened to the hosts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Brings a volume's data back that was set aside, or deletes it before its time.
+//! Admits `skep volume undo`, which brings back data that was replaced or removed and is still kept on its node. It
+//! also admits requests to delete such kept data early.
 
 use skep_model::resource::Stored;
 use skep_model::volume::replication::BlockCopy;

@@ -1,4 +1,5 @@
-//! The facts about a volume and its nodes that several checks need.
+//! Queries about a volume and its nodes that several admission checks share, such as whether the node with the data is
+//! up.
 
 use skep_model::NodeId;
 use skep_model::node::NodeState;

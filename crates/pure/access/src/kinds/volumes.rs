@@ -1,5 +1,7 @@
-//! Moves volumes, chooses the copy that is their data, and gives data up (ADR 0027). The replies' warnings say what
-//! happens to which copy, so that a client can show them before it asks.
+//! Admits the commands that move a volume, promote one of its copies, or give its data up (ADR 0027).
+//!
+//! The warnings in each reply say what happens to which copy, so that a client can show them before it asks for
+//! confirmation.
 
 use skep_model::node::{Availability, Node};
 use skep_model::resource::{Resource, Stored};

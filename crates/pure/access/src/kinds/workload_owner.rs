@@ -1,4 +1,4 @@
-//! Keeps Docker's clients from changing what a Kubernetes object owns. They may scale and restart its service.
+//! Keeps Docker's clients from changing a service that a Kubernetes object owns. They may only scale and restart it.
 
 use std::mem::discriminant;
 

@@ -1,4 +1,4 @@
-//! The rules of the built-in roles and of skep's own.
+//! The RBAC rules of Kubernetes' built-in roles, such as `view`, and of skep's own roles.
 
 use skep_model::access::Role;
 use skep_model::kubernetes::rbac::{AccessRule, RuleSet};

@@ -1,4 +1,4 @@
-//! Matches actions and URLs with rules.
+//! Checks whether an RBAC rule allows an action or a URL.
 
 use std::fmt;
 

@@ -1,11 +1,11 @@
-//! The tokens of service accounts. They are signed and not stored.
+//! The tokens of Kubernetes service accounts. They are signed, so the swarm does not store them.
 //!
-//! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. One from `kubectl create token` is
-//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account. That of a Secret is
+//! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. A token from `kubectl create token` is
+//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its expiry or with the account. A Secret's token is
 //! `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and ends with the Secret.
 //!
-//! A bound token is `skep-bound.SIGNATURE.BINDING,CLAIMS`. It has the claims of a requested one, and also ends with a
-//! task, a node or a document.
+//! A bound token is `skep-bound.SIGNATURE.BINDING,CLAIMS`. It has the claims of a token from `kubectl create token`,
+//! and also ends with the task, node or object that it is bound to.
 //!
 //! A token for named audiences is `skep-for.SIGNATURE.AUDIENCES.PREFIX.CLAIMS`. It has the claims of one of the others,
 //! but not its signature, so its receiver cannot make a token for the API from it.

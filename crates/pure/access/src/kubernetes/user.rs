@@ -1,4 +1,4 @@
-//! The client of a request to the Kubernetes API.
+//! The authenticated user of a request to the Kubernetes API, with its name, groups and role.
 
 use skep_model::access::Role;
 

@@ -1,4 +1,4 @@
-//! The labels of automation at the door, and the requests that steer it.
+//! Tests of who may set automation labels, run a scheduled job or promote a canary, and of which labels are refused.
 
 use skep_model::automation::canary::{Trial, TrialVerdict};
 use skep_model::service::Mode;

@@ -1,4 +1,4 @@
-//! Setting and removing the backup target.
+//! Tests of setting and removing the backup target.
 
 use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, TargetSlot, Work};
 use skep_model::resource::{ONLY, Resource};

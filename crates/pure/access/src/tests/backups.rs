@@ -1,4 +1,4 @@
-//! Starting and cancelling backups, and listing snapshots.
+//! Tests of starting and cancelling backups, and of listing snapshots.
 
 use skep_model::backup::{BackupHistory, BackupRun, Details, Job, Part, RunStatus, SWARM_STATE, Stage, Work};
 use skep_model::resource::Resource;

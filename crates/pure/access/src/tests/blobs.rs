@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! Tests of the admission of writes to secrets and configs.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The one check on data: its cases, and the property that every path to a result gets the same verdict.
+//! Tests of the data-loss checks: single cases, and the property that all commands with the same result get the same
+//! verdict.
 
 use proptest::prelude::*;
 use skep_model::backup::{Protection, ReleaseBackup, TargetSlot};

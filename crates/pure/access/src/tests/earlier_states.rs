@@ -1,4 +1,4 @@
-//! Every way back reads the one list of a volume's earlier states.
+//! Tests that every command that brings old data back takes the volume's newer states into account.
 
 use skep_model::backup::BackupHistory;
 use skep_model::resource::Resource;

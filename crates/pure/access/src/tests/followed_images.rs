@@ -1,4 +1,4 @@
-//! Pins that the swarm adds to a service's images.
+//! Tests of how the swarm pins a service's images to digests, and of when a pin moves.
 
 use super::*;
 use crate::Meaning;

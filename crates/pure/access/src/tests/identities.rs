@@ -1,4 +1,4 @@
-//! Accounts, sessions and settings, and the intents that need an admin.
+//! Tests of accounts, sessions and settings, and of the writes that need an admin.
 
 use std::collections::BTreeMap;
 

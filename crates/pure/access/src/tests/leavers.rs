@@ -1,4 +1,4 @@
-//! The removal of an account: the tokens that end, and the keys that it lists.
+//! Tests of removing an account: its tokens end, and the reply lists the keys that its user could see.
 
 use skep_model::access::{Role, Token};
 

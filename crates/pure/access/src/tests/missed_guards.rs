@@ -1,4 +1,5 @@
-//! When a guard that leaves its site open is refused. `skep_routes` tests which guards do.
+//! Tests of refusing a service whose password or allow-list leaves its site open. `skep_routes` tests how such a gap is
+//! found.
 
 use skep_model::service::Mode;
 

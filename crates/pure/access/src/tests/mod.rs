@@ -1,4 +1,4 @@
-//! A swarm for the tests of `admit`: a store, and a host that runs errands at once.
+//! The fixture for the tests of `admit`: a store, and a fake host that supplies every requested fact at once.
 
 mod automation;
 mod backup_target;

@@ -1,5 +1,7 @@
-//! Property: no sequence of operators' requests, with an admin's updates, deploys, failures and rollbacks between them,
-//! reaches a privilege, volume, backup, secret or route that an admin has not given to the stack.
+//! A property test against privilege escalation: operators never reach a privilege, volume, backup, secret or route
+//! that an admin has not given to their stack.
+//!
+//! The test mixes the operators' requests with an admin's updates, deploys, failures and rollbacks.
 //!
 //! The oracle shares no code with `privilege` or `operator`. It looks at what a service reaches after each step, on one
 //! node with volumes and a proxy, and keeps its own books of who gave what and who created each volume.

@@ -1,4 +1,4 @@
-//! Template services, and the roles' checks of every container.
+//! Tests of pods that use template services, and that roles and quotas apply to every container of a pod.
 
 use skep_model::lifecycle::{ContainerRole, Hook};
 use skep_model::quota::Quota;

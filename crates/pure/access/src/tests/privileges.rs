@@ -1,4 +1,4 @@
-//! Settings that only an admin may give to a service.
+//! Tests of the settings that only an admin may give to a service.
 
 use skep_model::container::{DeviceMapping, DeviceRequest, Ulimit};
 use skep_model::extras::Extras;

@@ -1,4 +1,4 @@
-//! The quotas of stacks.
+//! Tests that the quota of a stack limits its operators.
 
 use skep_model::quota::Quota;
 use skep_model::service::Mode;

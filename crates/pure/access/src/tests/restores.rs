@@ -1,4 +1,4 @@
-//! Choosing the snapshots of a restore, and describing its effect.
+//! Tests of how a restore chooses its snapshots and describes its effect.
 
 use skep_model::backup::{Consistency, Details, SWARM_STATE, Snapshot, Work};
 use skep_model::volume::LocalVolume;

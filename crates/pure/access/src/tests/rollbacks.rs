@@ -1,4 +1,4 @@
-//! Rollbacks to a spec with a privilege that an admin has taken away.
+//! Tests of rollbacks to a spec with a privilege that an admin has since taken away.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Resolving, guarding and auditing the writes of services.
+//! Tests of writes to services: names are resolved, concurrent changes are detected, and the audit log is written.
 
 use skep_model::task::{FileTarget, SecretReference};
 use skep_store::Refused;

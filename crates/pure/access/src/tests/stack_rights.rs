@@ -1,4 +1,4 @@
-//! An operator's deploys: the whole file is checked before anything is written or looked up.
+//! Tests of an operator's deploys: the whole file is checked before anything is written or looked up.
 
 use skep_model::extras::Extras;
 use skep_model::stack::Origin;

@@ -1,4 +1,4 @@
-//! Deploys and rollbacks of stacks. The tests play the leader.
+//! Tests of admitting deploys and rollbacks of stacks. The tests themselves do the leader's part.
 
 use skep_model::network::ENCRYPTED_OPTION;
 use skep_model::resource::Resource;

@@ -1,4 +1,4 @@
-//! Promoting a standby.
+//! Tests of promoting a volume's standby copy after its node is lost.
 
 use std::time::Duration;
 

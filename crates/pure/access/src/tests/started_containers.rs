@@ -1,7 +1,8 @@
-//! Property: whichever way an operator starts a container, it has no privilege, and the proxy keeps its ports.
+//! A property test: however an operator starts a container, the container gets no privilege and cannot take the proxy's
+//! ports.
 //!
-//! The ways are services, jobs, hooks, previews, one-off runs, and the loaders of dumps, which copy a service. A copy
-//! of a volume starts no container.
+//! It covers services, jobs, hooks, previews, one-off runs, and the copies of a service that load a database dump.
+//! Copying a volume starts no container.
 
 use proptest::prelude::*;
 use proptest::sample::select;

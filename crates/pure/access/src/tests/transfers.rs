@@ -1,4 +1,4 @@
-//! Importing, copying and renaming volumes.
+//! Tests of importing, copying and renaming volumes.
 
 use skep_model::VolumeId;
 use skep_model::backup::Work;

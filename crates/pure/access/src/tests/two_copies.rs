@@ -1,4 +1,4 @@
-//! The label that asks for two copies, and the commands on such a volume.
+//! Tests of replicated volumes: the label that asks for two copies, and the commands on such a volume.
 
 use skep_model::VolumeId;
 use skep_model::resource::Resource;

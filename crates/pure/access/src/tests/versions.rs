@@ -1,4 +1,4 @@
-//! Versions of secrets and configs under one name.
+//! Tests of secrets and configs that have several versions under one name.
 
 use skep_model::stack::wish::{ArchiveWish, FilesWish};
 use skep_model::stack::{Origin, Outcome};

@@ -1,4 +1,4 @@
-//! Moving, promoting and forgetting volumes.
+//! Tests of moving a volume, promoting one of its copies, and giving its data up.
 
 use skep_model::assignment::TaskReport;
 use skep_model::node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};

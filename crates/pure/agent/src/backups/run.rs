@@ -1,4 +1,5 @@
-//! The jobs of one run on this host, and the one freeze that its paused backups share.
+//! The state of one backup or restore run on this host: its jobs, and the single freeze of the writing containers that
+//! all its paused backups share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

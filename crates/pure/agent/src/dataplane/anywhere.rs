@@ -1,4 +1,5 @@
-//! The parts of a host's plan that the setting `network.anywhere` adds (ADR 0039).
+//! The part of a host's network plan for the setting `network.anywhere`, which sends all traffic between hosts through
+//! an encrypted tunnel (ADR 0039).
 
 use skep_model::NodeId;
 use skep_model::anywhere::{HOSTS_SUBNET, HOSTS_VNI, PathPlan};

@@ -1,4 +1,4 @@
-//! The DNS names of Kubernetes' Services, and of the pods behind headless ones.
+//! The DNS names of Kubernetes Services, and of the pods behind headless Services.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,6 +1,7 @@
 //! The services, tasks and containers on one network, with their names and balancers.
 //!
-//! They follow the assignments by their differences, so that a new task costs a host only the work for its own service.
+//! The members are updated from the changes in the assignments, so that a new task costs a host only the work for the
+//! task's own service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

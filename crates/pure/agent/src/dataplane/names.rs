@@ -1,4 +1,4 @@
-//! The DNS names on a network, which services, tasks and containers register and give up one by one.
+//! The table of DNS names on one network. Services, tasks and containers add and remove their names one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

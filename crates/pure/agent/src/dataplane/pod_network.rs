@@ -1,4 +1,4 @@
-//! The balancers, published ports and firewalls of Kubernetes' pods.
+//! The part of a host's network plan for Kubernetes pods: load balancers, published ports and firewalls.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,9 +1,9 @@
-//! Order in which the backends of an address get connections.
+//! The order in which the load balancer gives new connections to the backends of an address. There are two modes:
 //!
-//! Round robin: each backend once, or as often as its weight says, evenly spread. Every host starts at a place of its
-//! own, so that hosts do not all start with the same backend. By client: a fixed number of slots, the same on every
-//! host. Each slot goes to the backend with the highest score for it (rendezvous hashing), so that adding or removing a
-//! backend moves no other backend's clients.
+//! - Round robin: each backend comes once, or as often as its weight says, evenly spread. Every host starts at a
+//!   different position, so that hosts do not all start with the same backend.
+//! - By client: there is a fixed number of slots, the same on every host. Each slot goes to the backend with the
+//!   highest score for it (rendezvous hashing), so that adding or removing a backend moves no other backend's clients.
 
 use skep_model::plan::Ring;
 

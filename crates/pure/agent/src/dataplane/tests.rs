@@ -1,3 +1,5 @@
+//! Tests of the network plan that a host computes from its assignments: backends, DNS names and published ports.
+
 use std::sync::Arc;
 
 use skep_model::assignment::{EndpointRecord, NodeRecord, ServiceRecord};

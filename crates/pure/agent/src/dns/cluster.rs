@@ -1,4 +1,5 @@
-//! Answers for `cluster.local`. No name below it leaves the host.
+//! Answers DNS queries for Kubernetes' zone `cluster.local`. A query in this zone is never forwarded to an outside
+//! server.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,7 +1,7 @@
-//! The container resolver's decisions: takes a query and the zones of the container's networks, and returns an answer.
+//! The DNS resolver for containers: answers a query from the zones of the container's networks.
 //!
-//! Decides which network's name wins, and which queries may leave the host. Must not know the wire format, sockets, or
-//! how the zones are made. The caller rotates several addresses.
+//! It decides which network's name wins, and which queries may leave the host. It must not know the wire format,
+//! sockets, or how the zones are made. The caller rotates several addresses.
 //!
 //! The rules are libnetwork's (`sandbox.ResolveName`): first the whole name on each network, in the container's order,
 //! then `name.network` with the split at every dot, so that names with dots are found, too.

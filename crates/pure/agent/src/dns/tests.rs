@@ -1,3 +1,5 @@
+//! Tests of the containers' DNS resolver: which network answers a name, and which queries are forwarded.
+
 use super::*;
 
 fn zone(network: &str, internal: bool, names: &[(&str, &[u8])]) -> Zone {

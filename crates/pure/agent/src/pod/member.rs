@@ -1,4 +1,4 @@
-//! One container of a pod: whether it is ready, and what follows the end of its run.
+//! The state of one container in a pod: whether it is ready, and whether it is restarted after it exits.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! One probe in one run of a container: when it is tested next, and whether it has passed or failed.
+//! The state of one probe (startup, readiness or liveness) of a running container: when it runs next, and whether it
+//! has passed or failed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Drives a worker with one pod, on a host that obeys at once.
+//! Tests of the life of a pod: the order of its containers, restarts and probes. The fake host completes every action
+//! at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests of the settings that only Compose files have.
+//! Tests that the settings which only Compose files have reach a task's container.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Converts the members of a pod to containers. Each is planned as a plain task, and then loses what belongs to the
-//! main container: the task's name, its network, and the labels by which Docker's clients count tasks.
+//! Converts the further containers of a pod to engine containers.
+//!
+//! Each is first planned like a plain task. It then loses what belongs only to the main container: the task's name, its
+//! network, and the labels by which Docker's clients count tasks.
 
 use std::borrow::Cow;
 use std::sync::Arc;

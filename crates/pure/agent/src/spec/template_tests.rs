@@ -1,3 +1,5 @@
+//! Tests of the Go templates in a service's spec, such as `{{.Task.Slot}}`.
+
 use skep_model::template::{Context, Payload, expand};
 use std::collections::BTreeMap;
 

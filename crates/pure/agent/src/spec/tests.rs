@@ -1,3 +1,5 @@
+//! Tests of converting a task's spec to a container: labels, networks, ports, templates and mounts.
+
 use std::sync::Arc;
 
 use skep_model::network::NetworkSpec;

@@ -1,5 +1,5 @@
-//! Resolves the variables, arguments and projected files of a Kubernetes pod from its node's assignments. Errors have
-//! Kubernetes' words, and never a value.
+//! Resolves the variables, arguments and projected files of a Kubernetes pod from its node's assignments. Errors use
+//! Kubernetes' wording, and never quote a value, which may be secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

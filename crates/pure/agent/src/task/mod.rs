@@ -1,4 +1,4 @@
-//! One task on its host, from accepted to removed.
+//! The state machine of one task on its host, from accepted to removed.
 //!
 //! ```text
 //!  observe -> accepted -> preparing(pull, create) -> ready -> starting -> running -> complete | failed
@@ -8,8 +8,8 @@
 //!  withdrawn: the same, then remove -> forget
 //! ```
 //!
-//! Decides one step at a time. The caller carries out the effects in order, and returns their results as events. After
-//! a restart of the daemon each machine is new and first observes what exists, so there is no separate code for
+//! It decides one step at a time. The caller carries out the effects in order, and returns their results as events.
+//! After a restart of the daemon each machine is new and first observes what exists, so there is no separate code for
 //! adopting containers.
 
 mod machine;

@@ -1,4 +1,4 @@
-//! Scripts of tasks: events go in, effects come out.
+//! Tests of the task state machine. Each test feeds it events, and checks the effects that it asks for.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! The target's part in a move (ADR 0027): which round it copies next, when it has caught up, and when it gives up.
+//! The state machine of the host that receives a volume in a move (ADR 0027).
+//!
+//! The volume is copied in rounds, and this module decides which round comes next, when the copy has caught up, and
+//! when to give up.
 //!
 //! The caller asks for a step, takes it, notes what has happened, and asks again. Times are on a monotonic clock.
 

@@ -1,5 +1,7 @@
-//! Decides how many rounds a copy takes before its writers are stopped or frozen, and how often a move's copy is
-//! refreshed after that.
+//! Decides how many rounds of copying a volume gets while it is in use, before its writers are stopped or frozen for
+//! the last round.
+//!
+//! It also decides how often a move refreshes a copy that has caught up.
 
 use std::time::Duration;
 

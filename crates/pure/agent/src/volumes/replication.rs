@@ -1,8 +1,8 @@
-//! The host's half of replicated volumes (ADR 0054): the next step for one block copy.
+//! Decides a host's next step for its copy of a replicated volume, which DRBD mirrors between two hosts (ADR 0054).
 //!
 //! The leader's choice of a copy is safe because every host keeps these rules:
 //!
-//! 1. It never follows an order that is older than one that it has followed.
+//! 1. It never follows an order that is older than the last order that it has followed.
 //! 2. It thaws writes or forces a promotion only in the phase `Alone`, and only while it is disconnected.
 //! 3. It attaches a disk only in a phase without a link, and notes the epoch first. So a copy that may have missed
 //!    writes never catches up without the leader's knowledge.

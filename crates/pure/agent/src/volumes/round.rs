@@ -1,4 +1,5 @@
-//! The kinds of rounds in which moves and standbys copy a volume (ADR 0028), and the ways in which they fail.
+//! The kinds of copy rounds, and the ways in which a round can fail. A round is one pass over a volume's files, in a
+//! move or in the update of a standby (ADR 0028).
 
 use skep_model::cluster::GOSSIP_PORT;
 

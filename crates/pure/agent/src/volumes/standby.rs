@@ -1,4 +1,5 @@
-//! Decisions about warm standbys (ADR 0031): which volumes a host updates together, how often, and whom a home serves.
+//! Decisions about warm standbys, the spare copies of volumes on a second host (ADR 0031): which volumes a host updates
+//! together, how often, and which host may read the original.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

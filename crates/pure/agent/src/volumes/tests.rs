@@ -1,4 +1,5 @@
-//! The steps that a host takes for each order, and the tasks that it refuses.
+//! Tests of the steps that a host takes for each of the leader's orders about a volume, and of the tasks that it
+//! refuses to start.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The updates of one group's standbys (ADR 0031): the order of their steps, and whether an update counts.
+//! The state machine that updates the standby copies of a group of volumes (ADR 0031). It decides the order of the
+//! steps, and whether the update is committed or undone.
 //!
 //! ```text
 //! Prepare -> AwaitTurn -> (Connect) -> Begin -> Copy(Live)... -> Freeze -> Copy(Last) -> Commit -> Rest

@@ -1,4 +1,4 @@
-//! Endpoint of a container on a network.
+//! The JSON type for a container's connection to a network (`EndpointSettings`), and its validation.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

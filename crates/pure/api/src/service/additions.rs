@@ -1,6 +1,7 @@
-//! The member `Skep` of a service: the settings of its Compose file that Docker's spec has no place for.
+//! The extra JSON field `Skep` of a service. It shows the settings from the service's Compose file that Docker's spec
+//! has no place for.
 //!
-//! It is beside the spec and not in it, so that no client takes it for something that a request can set.
+//! The field is beside the spec and not inside it, so that no client takes it for something that a request can set.
 
 use serde_json::{Map, Value, json};
 use skep_model::service::Service;

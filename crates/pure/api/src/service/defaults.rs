@@ -1,5 +1,5 @@
-//! `insertDefaults=true`: fills in swarmkit's defaults (`api/defaults/service.go`) for clients that show a spec without
-//! knowing them.
+//! Fills in swarmkit's defaults (`api/defaults/service.go`) when a client inspects a service with
+//! `insertDefaults=true`.
 
 use super::container::DnsConfig;
 use super::policy::{RestartPolicy, UpdateConfig};

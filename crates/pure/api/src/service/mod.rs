@@ -1,4 +1,4 @@
-//! Services: the JSON of specs and objects, in both directions.
+//! JSON types of the Docker API for services, and their conversion to and from the model.
 //!
 //! A spec must come back as moby would return it (moby's specs pass through protobuf, which decides which empty values
 //! survive). The stock CLI compares, and `docker stack deploy` restarts the tasks of a service whose spec reads

@@ -1,4 +1,5 @@
-//! Parts of a task template beside the container: resources, restarts, placement, updates, logs.
+//! JSON types for the parts of a service's spec other than the container: resources, restart policy, placement, updates
+//! and the log driver.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Conversion of `Privileges`, in both directions.
+//! Converts the `Privileges` of a container spec between Docker's JSON and the model.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,3 +1,6 @@
+//! Tests that a service's spec comes back from the API as it would from Docker, and that unsupported or invalid
+//! settings are refused.
+
 use serde_json::{Value, json};
 use skep_model::service as model;
 

@@ -1,4 +1,5 @@
-//! Members of a service's spec in which Docker takes an unknown word for the default. So do we, with a warning.
+//! Parses the keyword fields of a service's spec, such as a port's protocol. Docker treats an unknown keyword as the
+//! default. skep does the same, and adds a warning.
 
 use skep_model::service::{Protocol, PublishMode};
 use skep_model::task::AppArmor;

@@ -1,4 +1,5 @@
-//! Last steps on the merged files of one project: defaults, keys that exclude each other, and values of variables.
+//! The last steps after a project's files are merged: adds defaults, checks keys that exclude each other, and reads the
+//! variables that are named without `$`.
 
 use std::net::IpAddr;
 

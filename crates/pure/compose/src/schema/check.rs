@@ -1,4 +1,4 @@
-//! Checks a tree against the table of keys.
+//! Validates a Compose document against the schema, and suggests the right key for a misspelt key.
 
 use std::collections::BTreeSet;
 

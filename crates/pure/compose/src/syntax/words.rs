@@ -1,4 +1,4 @@
-//! Splits a command line into words as Compose does: with the quotes of a shell, and nothing else of one.
+//! Splits a command line into words as Compose does. It honours shell quoting, but no other shell syntax.
 
 pub(crate) struct Words {
     pub(crate) words: Vec<String>,

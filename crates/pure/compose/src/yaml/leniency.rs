@@ -1,8 +1,8 @@
-//! Accepts what Compose's parser accepts beyond YAML: a lone dash in `[tar, -f, -]`, `\'` in double quotes, and a
-//! comment directly after a quote or bracket.
+//! Patches a file so that the YAML parser accepts the invalid YAML that Docker Compose accepts: a lone dash in
+//! `[tar, -f, -]`, `\'` in double quotes, and a comment directly after a quote or bracket.
 //!
-//! A comment gets its space. The other characters are replaced by noncharacters of Unicode, so that no column moves,
-//! and are put right in the parsed value.
+//! A space is inserted before such a comment. The other characters are replaced by Unicode noncharacters, so that no
+//! column moves, and are restored in the parsed value.
 
 use granit_parser::{ErrorKind, Parser, StrInput};
 

@@ -1,5 +1,5 @@
-//! Gives a scalar without quotes its type, by the rules of Compose's YAML library: YAML 1.2 with the octal numbers,
-//! digit separators and dates of 1.1.
+//! Decides the type of an unquoted YAML value, by the rules of Compose's YAML library. These are the rules of YAML 1.2,
+//! plus the octal numbers, digit separators and dates of YAML 1.1.
 
 use crate::tree::{Tag, Value};
 use crate::units;

@@ -1,4 +1,5 @@
-//! A project with the command line that loads it, and the text format in which `cases/` holds many.
+//! A test case of the loader: a project's files, and the command line that loads them. The files in `cases/` hold many
+//! cases each, in this format:
 //!
 //! ```text
 //! === title | VARIABLE=value -f other.yaml

@@ -1,4 +1,4 @@
-//! Files on the real disk, with a fixed set of variables.
+//! The loader's `Files` interface for tests, on the real disk and with a fixed set of variables.
 
 use std::os::unix::fs::PermissionsExt;
 use std::{fs, io};

@@ -1,4 +1,5 @@
-//! Which files, name and profiles a load takes from flags, variables and defaults.
+//! Tests of how the loader chooses the Compose files, the project's name and the profiles from flags, variables and
+//! defaults.
 
 use skep_compose::{FileError, Files, Kind, MemoryFiles, Options, follow_links};
 

@@ -1,5 +1,7 @@
-//! Makes Compose projects from a seed: services with keys in all their spellings, spread over a file, its override,
-//! an included project and a file that is extended. A few have a fault.
+//! Generates random Compose projects from a seed.
+//!
+//! The keys use every syntax, and are spread over a main file, its override, an included project and an extended file.
+//! A few projects contain an error on purpose.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Input that is too large, too deep or damaged is refused, and nothing panics.
+//! Tests that the loader refuses input that is too large, too deep or damaged, and never panics.
 
 use skep_compose::limits;
 

@@ -1,4 +1,4 @@
-//! Loads projects from memory, in the folder `/p`.
+//! Test helpers that load a project from files in memory, in the folder `/p`.
 
 use serde_json::Value;
 use skep_compose::{MemoryFiles, Problem, Project, path};

@@ -1,4 +1,4 @@
-//! Override files, `extends`, `include`, and what services imply of each other.
+//! Tests of merging: override files, `extends`, `include`, and implicit dependencies between services.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Asks Docker Compose what it makes of a project, and compares the loader's result with that.
+//! The test oracle: runs the real Docker Compose on a project, and compares its output with the loader's result.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The YAML that a project prints.
+//! Tests of printing a project as YAML: its quoting, and that the output loads as the same project.
 
 use skep_compose::{MemoryFiles, Options};
 

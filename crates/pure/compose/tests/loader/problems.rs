@@ -1,4 +1,4 @@
-//! Messages: their place, their advice, and that they keep secrets.
+//! Tests of the loader's error messages: they show the right place, give advice, and reveal no secret.
 
 use crate::generator::{self, Random};
 use crate::memory::{assert_has, files_of, refusal, try_load, warnings};

@@ -1,4 +1,4 @@
-//! YAML, and the spellings of single keys.
+//! Tests of how YAML values are read, and of the syntax of single keys.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Interpolation and env files.
+//! Tests of variable interpolation and env files.
 
 use serde_json::json;
 use skep_compose::{MemoryFiles, Options};

@@ -1,4 +1,4 @@
-//! Fixed addresses of tasks (`ipv4_address` in a Compose file).
+//! Reserves and assigns the fixed addresses that tasks ask for (`ipv4_address` in a Compose file).
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

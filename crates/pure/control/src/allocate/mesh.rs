@@ -1,5 +1,5 @@
-//! Gives the pods behind a NodePort or a LoadBalancer an address on the ingress network. That network is small, so
-//! other pods get none. A pod keeps its address until it ends.
+//! Gives the pods behind a `NodePort` or a `LoadBalancer` an address on the ingress network. Other pods get no such
+//! address, because that network is small. A pod keeps its address until it ends.
 
 use skep_model::ServiceId;
 use skep_model::kubernetes::services::ClusterService;

@@ -1,7 +1,7 @@
 //! Allocates addresses, ports and ids that must be unique in the swarm. `store.apply` refuses duplicates.
 //!
-//! Everything is derived from the View, also after which address the search for a free one starts. A freed address is
-//! not the next to be given, so that stale caches elsewhere do not lead to the wrong container.
+//! The allocator keeps no state of its own. Even the position at which the search for a free address starts comes from
+//! the store. A freed address is not reused at once, so that stale caches elsewhere do not lead to the wrong container.
 
 mod address;
 mod container;

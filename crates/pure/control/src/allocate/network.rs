@@ -1,5 +1,5 @@
-//! Allocates subnets and VXLAN ids for networks, and for nodes addresses on overlays and a number in the
-//! mesh.
+//! Allocates a subnet and a VXLAN id for each network. It also gives each node its addresses on overlays and its number
+//! in the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Chooses published ports for those that users left open. The others belong to the service already, because
-//! `store.apply` checked them.
+//! Chooses a published port wherever the user has not given a number. Ports with a number already belong to their
+//! service, because `store.apply` has checked them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A set of numbers that are in use, in which the next free one is found without passing each of them.
+//! A set of used numbers, stored as ranges, so that the next free number is found without a scan of all used numbers.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

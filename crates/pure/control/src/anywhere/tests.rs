@@ -1,4 +1,5 @@
-//! Assignments, keys and patience with hosts anywhere.
+//! Tests of the leader with the setting `network.anywhere`: assignments, tunnel keys, and the longer timeouts of
+//! distant hosts.
 
 use std::time::Duration;
 

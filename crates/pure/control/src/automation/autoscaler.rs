@@ -1,7 +1,8 @@
-//! Turns one service's load over time into its number of tasks.
+//! The autoscaler: computes a service's number of tasks from its load over time.
 //!
-//! The wish is the whole load divided by the target. It is never a multiple of the present count, or the extra tasks of
-//! an update would feed back. A missing measurement is unknown, not zero: it allows more tasks, but never fewer.
+//! The wanted number is the total load divided by the target per task. It is never a multiple of the present number,
+//! because the extra tasks of an update would then feed back. A missing measurement counts as unknown, not as zero: the
+//! service can still scale up, but never down.
 
 use std::collections::VecDeque;
 use std::time::Duration;

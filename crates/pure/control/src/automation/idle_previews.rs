@@ -1,4 +1,5 @@
-//! Decides when a preview falls asleep and wakes. All its services do so together, by the requests to any of them.
+//! Decides when an idle preview stack is stopped, and when a request starts it again. All services of a preview stop
+//! and start together, and a request to any of them counts as use.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Decides when the leader asks a registry for a newer image, and the steps that install one.
+//! Automatic image updates: decides when the leader asks a registry for a newer image, and which steps install that
+//! image.
 //!
 //! ```text
 //!   Watching --a due time finds the image old enough--> Fetching --> BackingUp --> Installing --> Watching

@@ -1,4 +1,5 @@
-//! Collects the hosts' reports of load in the leader's memory, and writes what follows from them into the records.
+//! Collects the hosts' load reports in the leader's memory. From them it writes each service's replica count and its
+//! canary's error counts to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

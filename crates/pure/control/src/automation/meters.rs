@@ -1,4 +1,4 @@
-//! Decides which services the hosts measure.
+//! Decides for which services the hosts measure load, such as CPU use or requests in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The parts of automation that need more than the View: measured load, and registries (ADR 0038).
+//! The automation that needs input from outside the swarm's state: autoscaling and canary statistics, which need
+//! measured load, and image updates, which need registries (ADR 0038).
 //!
 //! ```text
 //!   View --meters--> hosts --LoadReport--> Loads --> the count and the canary's errors in the service's record

@@ -1,4 +1,5 @@
-//! How a new task has fared, and how long it is given and watched.
+//! Judges whether a new task of an update, a canary or a move has succeeded. It also sets how long the task may take to
+//! start, and how long it is monitored.
 
 use std::time::Duration;
 

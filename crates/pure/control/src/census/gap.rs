@@ -1,5 +1,8 @@
-//! The reasons why a global service or job does not run its template, although no task has failed. Only the owner can
-//! end them, so every view names them, and a deploy waits only if another service depends on this one.
+//! Finds the reasons why a global service or job runs nowhere, or keeps an earlier version on a paused node, although
+//! no task has failed.
+//!
+//! Only the user can remove such a reason. So every status output names it, and a deploy waits for the service only if
+//! another service depends on it.
 
 use std::fmt;
 

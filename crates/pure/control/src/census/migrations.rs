@@ -1,4 +1,5 @@
-//! Which services are migrations or one-shots, and when they may start tasks.
+//! Recognizes migrations (jobs that other services wait for) and services that run only once, and decides when they may
+//! start tasks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The traces that a rollback leaves on a service.
+//! Tells whether a service has been rolled back, and whether a job belongs to a revision that was rolled back.
 
 use skep_model::STACK_LABEL;
 use skep_model::automation::cron::is_one_off;

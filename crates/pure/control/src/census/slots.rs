@@ -1,4 +1,4 @@
-//! The nodes on which a global service or job has a slot.
+//! Finds the nodes on which a global service or job should have a task.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

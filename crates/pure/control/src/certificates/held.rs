@@ -1,4 +1,5 @@
-//! The certificates that proxies serve: those that the swarm got, and those that users brought as secrets.
+//! Lists the certificates that the proxies serve: the certificates that the swarm has ordered, and the certificates
+//! that users have supplied as secrets.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Finds who signs a certificate that an object of the Kubernetes API asks for, and with which keys.
+//! Finds the issuer and the keys for a certificate that a Kubernetes object asks for.
 
 use skep_model::Labels;
 use skep_model::certificate_request::{

@@ -1,6 +1,8 @@
-//! Let's Encrypt's rate limits for new names. Renewals are exempt from them. Their use is computed from the replicated
-//! state, so every manager can say why a name waits. Orders of other programs are unknown here: the authority refuses
-//! an order beyond the limit, and names the time for the next.
+//! Tracks Let's Encrypt's rate limits for new names, so that an order waits instead of failing. Renewals are exempt
+//! from these limits.
+//!
+//! The usage is computed from the replicated state, so every manager can say why a name waits. Orders by other programs
+//! are unknown here. If they use up a limit, the authority refuses the order and says when to try again.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

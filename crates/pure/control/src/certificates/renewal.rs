@@ -1,5 +1,7 @@
-//! Renewal information (ARI, RFC 9773): the authority suggests when to renew, and so announces a revocation. Answers
-//! are not stored, because a new leader asks again at once.
+//! ACME Renewal Information (ARI, RFC 9773): the authority suggests when to renew a certificate, for example before it
+//! revokes it.
+//!
+//! The answers are not stored, because a new leader asks again at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

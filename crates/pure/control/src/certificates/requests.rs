@@ -1,5 +1,5 @@
-//! Decides when the issuers of the Kubernetes API are tried, and when its Certificates are signed. The result is stored
-//! in the request's status, from where the API writes it to the Secret.
+//! Decides when cert-manager's Issuers are tested, and when its Certificates are signed. The result is stored in the
+//! status of the request, and the Kubernetes API copies it from there to the Secret.
 
 use std::time::Duration;
 

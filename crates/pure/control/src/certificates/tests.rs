@@ -1,3 +1,5 @@
+//! Tests of when the leader orders, renews and retries certificates.
+
 use skep_model::SecretId;
 use skep_model::proxy::{HTTP_LABEL, ProxySettings, Purpose};
 use skep_model::resource::ONLY;

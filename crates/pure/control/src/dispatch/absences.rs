@@ -1,5 +1,7 @@
-//! How long nodes have been down or removed, on a clock that nobody can set. The times in the store cannot tell that,
-//! because they may be from another leader, or from before a jump of this one's clock.
+//! Measures how long nodes have been down or removed, on a monotonic clock.
+//!
+//! The timestamps in the store cannot tell this, because they may come from another leader's clock, or from before this
+//! leader's clock jumped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! The leader's answers to heartbeats: all nodes are answered together, once per period. A node sends its next
-//! heartbeat when it has been answered (`skep_agent::session::Beat`), so that an idle leader wakes once for all nodes
-//! and not at another time for each.
+//! Batches the leader's answers to heartbeats: all nodes are answered together, once per period.
+//!
+//! A node sends its next heartbeat when it gets the answer (`skep_agent::session::Beat`). So an idle leader wakes once
+//! for all nodes, and not once for each node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

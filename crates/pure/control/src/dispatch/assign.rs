@@ -1,4 +1,5 @@
-//! Derives a node's assignments from the View.
+//! Computes a node's assignments from the swarm's state: the tasks, secrets, configs and networks that the leader sends
+//! to the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The clock by which a leader measures the silence of others.
+//! The clock for heartbeat timeouts. It never jumps, and it stands still while the leader's process is paused, because
+//! a paused leader hears nobody.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tells each host what it needs to keep its tasks the only writers of their storage. The host's half is
-//! `agent::guard`.
+//! Adds fencing information to a host's assignments, so that a task which must be the only writer of its storage never
+//! runs beside its predecessor. The host's half is `agent::guard`.
 
 use std::sync::Arc;
 

@@ -1,11 +1,16 @@
-//! Decides when a silent node is down. Only the leader's memory counts: a new leader gives every node a full timeout,
-//! so that none is declared down for a time in which this leader was not listening.
+//! The failure detector: decides when a silent node is down.
 //!
-//! There are three sources, and none is sufficient alone (ADR 0009). The node's session: its silence may be the fault
-//! of the link or of the leader. The node's peers ([`Gossip`]): they know whether anybody reaches it. The node's kernel
-//! ([`PortProbe`]): a host whose daemon is paused or gone still answers a connection. If all three are silent, the host
-//! is dead and soon declared down. If one is not, the node is slow and gets more time. Without gossip the session's
-//! timeout is longer, and longer still for a node that was late before.
+//! It combines three sources, because none is sufficient alone (ADR 0009):
+//!
+//! - The node's session. Its silence may also be the fault of the link or of the leader.
+//! - The node's peers ([`Gossip`]). They know whether anybody reaches the node.
+//! - The node's kernel ([`PortProbe`]). A host whose daemon is paused or gone still answers a connection.
+//!
+//! If all three are silent, the host is dead and is soon declared down. Otherwise the node is only slow, and gets more
+//! time. Without gossip the session's timeout is longer, and longer still for a node that was late before.
+//!
+//! Its state is only in the leader's memory. A new leader gives every node a full timeout, so that no node is declared
+//! down for a time in which this leader was not listening.
 //!
 //! `now` is from a clock that never jumps and stands still while the leader's process does (see
 //! [`LiveClock`](super::LiveClock)).

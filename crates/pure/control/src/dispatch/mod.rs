@@ -1,4 +1,5 @@
-//! The leader's side of sessions: assignments for each node, liveness, and key rotation.
+//! The dispatcher's logic, which serves the nodes' sessions on the leader: it computes each node's assignments, detects
+//! dead nodes, and rotates network keys.
 
 mod absences;
 mod answers;

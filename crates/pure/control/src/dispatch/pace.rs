@@ -1,6 +1,8 @@
-//! Decides how soon nodes learn of new endpoints of tasks that they do not run: at once while there are few, several
-//! together while there are many. Every node gets every endpoint, so a rollout of many tasks would otherwise cost each
-//! host as much as if it ran them.
+//! Limits how often nodes are told of new task endpoints on other nodes. A few endpoints are sent at once, and many are
+//! sent in batches.
+//!
+//! Every node gets every endpoint. Without batching, a rollout of many tasks would cost each host as much as if it ran
+//! them.
 
 use std::time::Duration;
 

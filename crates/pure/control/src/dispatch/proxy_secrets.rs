@@ -1,5 +1,7 @@
-//! Chooses the keys, challenges and files that a host's proxy gets. They travel as secrets, which proxies of all
-//! releases understand. Accounts and authorities never leave the managers.
+//! Chooses the TLS keys, ACME challenges and files that a host's proxy gets.
+//!
+//! They are sent as secrets, which the proxies of all releases understand. The keys of ACME accounts and of certificate
+//! authorities never leave the managers.
 
 use std::collections::BTreeSet;
 

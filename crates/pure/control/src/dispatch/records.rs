@@ -1,6 +1,6 @@
-//! The endpoints and services of each network, as nodes are told of them.
+//! The service discovery records that the leader sends to nodes: the endpoints and services on each network.
 //!
-//! They follow the view by its differences, so that a new task costs the same among few services and among thousands.
+//! The records are updated incrementally, so that a new task costs the same among thousands of services as among a few.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

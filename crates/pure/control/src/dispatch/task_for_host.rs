@@ -1,5 +1,7 @@
-//! Completes a task with the facts of the swarm that its container needs. The stored task does not have them, so they
-//! replace no task when they change. A host of an older release takes the labels for ordinary ones.
+//! Adds facts about the swarm to a task just before it is sent to its host.
+//!
+//! The stored task lacks these facts, so a change of them replaces no task. A host of an older release treats the added
+//! labels as ordinary labels.
 
 use std::sync::Arc;
 

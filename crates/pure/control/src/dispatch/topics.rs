@@ -1,4 +1,5 @@
-//! Finds the nodes of a large swarm whose assignments some events may change. [`Affected`] says how soon they are told.
+//! Finds the nodes of a large swarm whose assignments a set of events may have changed. [`Affected`] says how soon
+//! these nodes are told.
 //!
 //! This only saves work: naming all nodes is always correct, and is done for every event that is not known to be local.
 

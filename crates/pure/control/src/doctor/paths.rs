@@ -1,4 +1,4 @@
-//! Findings about hosts behind NAT, and about the paths of the tunnel (ADR 0039).
+//! The network diagnosis for hosts behind NAT, and for the tunnel's paths between hosts (ADR 0039).
 
 use skep_model::anywhere::{PathKind, TURN_ON};
 use skep_model::cluster::GOSSIP_PORT;

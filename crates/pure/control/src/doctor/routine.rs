@@ -1,4 +1,5 @@
-//! The small part of the network diagnosis that the leader repeats by itself: the ports of proxies and overlays.
+//! The small part of the network diagnosis that the leader runs periodically: it tests the ports of the proxies and of
+//! the overlays.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Tests of the findings that follow from the hosts' reports.
+//! Tests of the network diagnosis: which findings follow from the hosts' probe results.
 
 use skep_model::anywhere::{PathKind, PeerPath};
 use skep_model::doctor::{Diagnosis, Feature, Finding, ProbeReport};

@@ -1,4 +1,5 @@
-//! Adds the state, the last decision and the problem of each feature of automation.
+//! Adds a service's automation to its explanation: the state, the last decision and any problem of each feature, such
+//! as autoscaling.
 
 use std::collections::BTreeMap;
 

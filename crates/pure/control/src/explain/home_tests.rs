@@ -1,4 +1,4 @@
-//! Tests of what `explain` says about the homes of volumes.
+//! Tests of what `explain` says about the nodes that hold a service's volumes.
 
 use skep_model::explain::Explanation;
 use skep_model::node::Availability;

@@ -1,4 +1,4 @@
-//! Explains where a service's volumes have their homes, and why tasks wait for them.
+//! Explains which nodes hold a service's volumes, and why tasks wait for these volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Warns of tasks on nodes that have missed a global migration.
+//! Warns of tasks on nodes where a global migration job has not run.
 //!
 //! Such tasks are not held back: a migration runs only in a deploy, and a failover must not wait for one.
 

@@ -1,6 +1,6 @@
 //! Explains why a service differs from its spec, with advice.
 //!
-//! Derives sentences from the View and changes nothing. Start with [`explain()`]; each topic has one function. The
+//! It derives sentences from the View and changes nothing. Start with [`explain()`]; each topic has one function. The
 //! checks that need an answer from the tasks' hosts are in [`probes`].
 
 mod advice;

@@ -1,4 +1,4 @@
-//! Explains why tasks have no node, and what is wrong with nodes.
+//! Explains why the scheduler has found no node for a task, and why nodes take no new tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests of what `explain` makes of the hosts' answers, and of the past.
+//! Tests of how `explain` reports the results of probing tasks on their hosts, and past events such as rollbacks.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Checks of running tasks that need a host: the ports that they listen on, the way to them, and their builds.
+//! The checks of `explain` that need an answer from a task's host: which ports the task listens on, whether packets
+//! reach it, and which build of its image it runs.
 //!
 //! [`requests`] says whom to ask, [`destinations`] where to send packets, and [`judge`] adds the answers to an
 //! explanation. A task without an answer is listed as not checked.

@@ -1,4 +1,4 @@
-//! Names the files of tasks that a deploy of release 0.2.0 has replaced, and says how to get them back.
+//! Reports the files that tasks wrote and that a deploy by release 0.2.0 replaced, and says how to get them back.
 
 use skep_model::explain::{Finding, Topic};
 use skep_model::volume::{HostVolumes, ReplacedFiles};

@@ -1,4 +1,4 @@
-//! Why the proxy does not serve a service as its labels ask.
+//! Explains why the proxy does not serve a service as its labels ask.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Explains what happens to a service's data when a host is away: during an outage, and beforehand.
+//! Explains what a host's outage means for a service's data: why tasks wait during an outage, and which risks exist
+//! before an outage.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Reports tasks that run and still do not serve: by the verdict of the leader's checks, or by their own health check.
+//! Explains tasks that run but serve no requests, because the leader's checks or their own health check fail.
 
 use skep_model::explain::{Finding, Topic};
 use skep_model::task::TaskState;

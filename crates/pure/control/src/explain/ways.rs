@@ -1,4 +1,5 @@
-//! Judges whether a manager's packets have reached a service's tasks, on the networks that its requests take.
+//! Explains connectivity faults: judges whether a manager's test packets have reached a service's tasks, on the
+//! networks that real requests use.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

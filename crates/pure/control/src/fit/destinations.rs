@@ -1,4 +1,4 @@
-//! Finds a node for the tasks of volumes that have to move.
+//! Chooses the node to which volumes move, so that all tasks that use the volumes fit there.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

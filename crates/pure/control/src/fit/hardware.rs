@@ -1,4 +1,4 @@
-//! The devices and host addresses that a task names, which its node must have.
+//! Checks that a node has the devices and host addresses that a task asks for.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! Whether a task fits on a node: the task's requirements, the nodes' load, and the filters between them. The
-//! scheduler, the orchestrators and the moves of volumes all ask here.
+//! Decides whether a task fits on a node, from the task's requirements and the node's free resources. The scheduler,
+//! the orchestrators and volume moves all use this module.
 
 mod destinations;
 mod eviction;

@@ -1,4 +1,4 @@
-//! The requirements that a task has of its node, read from its spec.
+//! A task's placement requirements, read from its spec: constraints, resources, host ports and so on.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

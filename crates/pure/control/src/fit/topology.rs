@@ -1,4 +1,5 @@
-//! Judges nodes by the pods that run in their domains: pod affinity, anti-affinity and topology spread.
+//! Evaluates Kubernetes' pod affinity, anti-affinity and topology spread: rates each node by the pods that run in its
+//! topology domain.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Tells whether a task could run on another node, before it is given up on its own.
+//! Tells whether another node has room for a task, before the leader gives up the task on a node that is down.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Decides which tasks are left alone while their node is down. Such a task stays wanted, so its host lets it run, and
-//! it counts as running again when the node returns.
+//! Decides which tasks are not replaced while their node is down. The desired state of such a task stays `running`, so
+//! its host lets it run, and it counts as running again when the node returns.
 
 use skep_model::node::{Availability, NodeState};
 use skep_model::service::Service;

@@ -1,4 +1,4 @@
-//! Tries a new template on a few extra tasks before the update replaces any old one.
+//! Canary releases: tries a new task template on a few extra tasks before the update replaces any old task.
 //!
 //! A canary shares a slot with an old task, as in a start-first update. During the trial the other orchestrators do not
 //! see it, and keep the slots filled from the previous template. After a pass the update finds these slots done.

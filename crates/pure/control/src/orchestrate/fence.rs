@@ -1,15 +1,17 @@
-//! Makes a slot's next task wait for the old one, if that has `skep.stop-after` or is the only writer of shared storage
-//! ([`OnlyWriter`]). While the old one's node is up, it waits for the report of its end. Once that node is down or
-//! removed, it waits for the failover delay, and with `stop-after` until the old task must have stopped.
+//! Fencing: makes a slot's next task wait until the old task has surely stopped. This applies if the old task has
+//! `skep.stop-after`, or is the only writer of shared storage ([`OnlyWriter`]).
 //!
-//! Why `stop-after` rules two out: a host stops such a task `stop_after` after it *sent* the last heartbeat that a
-//! leader answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the node down at `d`,
-//! after `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was voted out answers
-//! none once its lease is over, which is before the next one can be elected and declare any node down. So the old task
-//! ends before `s + stop_after`, and the new one starts after `d + stop_after + margin`, with `s < h < d`. Two clocks
-//! measure the two durations. They may differ in rate, and a kill takes a moment: that is the margin. What another
-//! leader's clock showed at `d` means nothing here, nor does what this one's showed before it was set. Such a `d`
-//! counts as the moment since when this leader's clock can be trusted.
+//! While the old task's node is up, the next task waits for the report that the old task has ended. Once that node is
+//! down or removed, it waits for the failover delay, and with `stop-after` until the old task must have stopped.
+//!
+//! Why `stop-after` rules out two tasks at once: a host stops such a task `stop_after` after it *sent* the last
+//! heartbeat that a leader answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the
+//! node down at `d`, after `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was
+//! voted out answers none once its lease is over, which is before the next one can be elected and declare any node
+//! down. So the old task ends before `s + stop_after`, and the new one starts after `d + stop_after + margin`, with
+//! `s < h < d`. Two clocks measure the two durations. They may differ in rate, and a kill takes a moment: that is the
+//! margin. What another leader's clock showed at `d` means nothing here, nor does what this one's showed before it was
+//! set. Such a `d` counts as the moment since when this leader's clock can be trusted.
 
 use skep_model::node::NodeState;
 use skep_model::service::Service;

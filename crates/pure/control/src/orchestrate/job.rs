@@ -1,4 +1,5 @@
-//! Jobs: a number of completed tasks, or one on every node that existed when the job was started.
+//! The orchestrator for jobs. A replicated job runs until a number of tasks have completed. A global job completes one
+//! task on every node that existed when the job started.
 //!
 //! Each run is one iteration of the service. A completed task stays completed, whatever happens to its node and
 //! whoever leads. If the restart policy does not replace a failed task, its slot stays failed and the job incomplete.

@@ -1,4 +1,5 @@
-//! Gives a one-off run its only task, and removes the run when its client has gone (ADR 0050).
+//! The orchestrator for one-off runs (`skep run`): creates the run's single task, and removes the run when its client
+//! has gone (ADR 0050).
 //!
 //! The task is never replaced: nobody knows whether its command can run twice.
 

@@ -1,4 +1,4 @@
-//! Deletes tasks that are no longer needed: those of removed services and slots, and those beyond the history limit.
+//! The task reaper: deletes the tasks of removed services and slots, and old tasks beyond the history limit.
 
 use std::sync::Arc;
 use std::time::Duration;

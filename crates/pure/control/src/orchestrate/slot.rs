@@ -1,4 +1,4 @@
-//! A service's tasks by slot: the current task and the earlier ones.
+//! Groups a service's tasks by slot. Each slot has its current task and its earlier tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

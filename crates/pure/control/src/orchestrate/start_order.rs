@@ -1,5 +1,5 @@
-//! Keeps the order of a stack's dependencies outside its deploys. After a reboot, a site would otherwise use its
-//! restarts up, or run without its database.
+//! Applies `depends_on` when tasks restart outside a deploy. Without this, a site could use up its restart attempts
+//! after a reboot, or run without its database.
 
 use std::time::Duration;
 

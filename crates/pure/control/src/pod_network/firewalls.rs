@@ -1,4 +1,4 @@
-//! Adds up the network policies that select a pod.
+//! Combines the network policies that select a pod into that pod's firewall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

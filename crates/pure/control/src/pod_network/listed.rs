@@ -1,4 +1,4 @@
-//! The backends that users have listed in Endpoints and EndpointSlices.
+//! Reads the backends that users have listed by hand in Endpoints and `EndpointSlices`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Finds the load balancer that shares a port with its own pods on the host's network.
+//! Finds the `LoadBalancer` Service that shares a port with its own pods, which listen on the host's network.
 
 use skep_model::Labels;
 use skep_model::kubernetes::services::ClusterService;

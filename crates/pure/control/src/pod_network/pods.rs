@@ -1,4 +1,4 @@
-//! The pods that have an address, by namespace.
+//! An index of the pods that have an address, by namespace.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

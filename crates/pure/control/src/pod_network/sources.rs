@@ -1,4 +1,5 @@
-//! Tells cheaply whether two views have the same stored Services.
+//! Tells cheaply whether the stored Kubernetes Services differ between two snapshots of the state, so that earlier
+//! results can be reused.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The environment variables by which Kubernetes tells a container of Services.
+//! Builds the environment variables with the addresses of Services, which Kubernetes gives to every container.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

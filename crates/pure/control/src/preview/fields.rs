@@ -1,5 +1,5 @@
-//! Compares two specs field by field, in the words of a Compose file. Any text may come from `.env`, so only images,
-//! numbers and the names of objects are shown.
+//! Compares two service specs field by field, and names the differences by their Compose keys. Any text may be a secret
+//! from `.env`, so only images, numbers and the names of objects are shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! The plan of a deploy. `fields` compares specs; `rehearsal` runs the leader's own decisions on a scratch store,
-//! so the tasks and nodes of a plan are those of the deploy.
+//! The dry run of a deploy: computes what the deploy would change.
+//!
+//! `fields` compares the specs. `rehearsal` runs the leader's real decisions on a scratch copy of the store, so that
+//! the plan shows the same tasks and nodes as the deploy would.
 
 pub mod fields;
 mod moves;

@@ -1,4 +1,5 @@
-//! The moves of volumes that a deploy causes. Each stops the tasks of its volume, also those of unchanged services.
+//! Finds the volume moves that a deploy would cause, for its plan. A move stops all tasks that use the volume, even the
+//! tasks of unchanged services.
 
 use skep_model::NodeId;
 use skep_model::resource::{Owner, Resource};

@@ -1,4 +1,5 @@
-//! Decides which Services and pods are behind the proxies, and makes the routes of calls to them.
+//! Decides which Kubernetes Services and pods get their pod-to-pod calls through the proxies, as in a service mesh, and
+//! builds the routes for these calls.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

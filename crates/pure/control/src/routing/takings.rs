@@ -1,4 +1,4 @@
-//! Decides when a service gets the domains that its label takes from another stack.
+//! Decides when domains pass from one stack's service to another service whose label asks to take them over.
 
 use skep_model::ServiceId;
 use skep_model::proxy::ProxySettings;

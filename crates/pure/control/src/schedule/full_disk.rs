@@ -1,7 +1,7 @@
-//! Exceptions to the rule that a nearly full node gets no new tasks.
+//! Exceptions to the rule that a node with a nearly full disk gets no new tasks.
 //!
-//! A slot that is already on such a node may stay there. Otherwise an update or a crash would stop a pinned database,
-//! and this rule would keep it from starting again.
+//! A slot that is already on such a node may stay there. Otherwise a database that is pinned to the node could not
+//! start again after an update or a crash.
 
 #[cfg(test)]
 mod tests;

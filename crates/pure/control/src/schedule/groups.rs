@@ -1,4 +1,5 @@
-//! Places a task that other services must be with: where they are, or else where they fit as well.
+//! Places a task whose service other services must follow because of an affinity. It prefers a node where these
+//! followers already run, or else a node where they fit too.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,5 @@
-//! Pods with a `nodeName`. In Kubernetes they bypass the scheduler, and fail if their host port is taken.
+//! Handles Kubernetes pods that name their node with `nodeName`. As in Kubernetes, such a pod bypasses the scheduler,
+//! and fails if its host port is taken.
 
 use skep_model::Timestamp;
 use skep_model::pod_identity::PodNaming;

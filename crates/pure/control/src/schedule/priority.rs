@@ -1,7 +1,8 @@
-//! Stops tasks of a lower priority for a task that fits nowhere.
+//! Preemption: stops tasks of a lower priority to make room for a task that fits on no node.
 //!
-//! The winner stays pending until they have ended, so no node is ever overbooked. Nothing is stored for that: each
-//! decision finds the room that the stopping tasks will leave, and keeps it from all that come after the winner.
+//! The waiting task stays pending until the stopped tasks have ended, so no node is ever overbooked. No reservation is
+//! stored. Instead, each decision computes the room that the stopping tasks will leave, and withholds it from all tasks
+//! that are placed after the waiting task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Chooses the best of the nodes that fit. First comes the branch of the placement preferences with the fewest tasks of
-//! the service, then the node with the lowest rank in that branch. A choice takes logarithmic time in the number of
-//! nodes. Only templates with preferences, or with more tasks than nodes, need one pass over all nodes.
+//! The spread strategy: chooses the best of the nodes on which a task fits.
+//!
+//! It first takes the branch of the placement preferences that has the fewest tasks of the service. In that branch it
+//! takes the node with the lowest rank, which counts recent failures and then tasks. A choice takes logarithmic time in
+//! the number of nodes. Only templates with preferences, or with more tasks than nodes, need one pass over all nodes.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;

@@ -1,4 +1,4 @@
-//! Places tasks that follow the homes of their volumes, and gives new volumes their home.
+//! Places a task on the node that holds its volumes. A new volume gets the node chosen for the task as its home.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Writes the services of a revision, each once its gates are open, and removes the others at the end.
+//! The main phase of a deploy: writes each service of the revision once its `depends_on` conditions are met. At the end
+//! it removes the services that the revision no longer has.
 
 use skep_model::service::Service;
 use skep_model::stack::{Condition, Content, Failure, Outcome, Revision, Rollout, StackService};

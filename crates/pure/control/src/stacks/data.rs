@@ -1,4 +1,5 @@
-//! The backup before a deploy that can change data, and the restore of a rollback with data (ADR 0043).
+//! The data steps of a deploy: the backup before a deploy that can change data, and the restore in a rollback that
+//! includes data (ADR 0043).
 
 use std::collections::{BTreeMap, BTreeSet};
 

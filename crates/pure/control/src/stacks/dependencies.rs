@@ -1,5 +1,5 @@
-//! Lets a program exit until its database answers. In a deploy, a service's failures count only once the services that
-//! it needs are healthy or listen.
+//! Tolerates a service that crashes while its database is still starting. In a deploy, a service's failures count only
+//! once the services that it needs are healthy or listen on their ports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Gets a revision's images to the nodes before any service changes, and keeps two copies of those that only nodes have
-//! (ADR 0033).
+//! Pulls a revision's images onto the nodes before any service changes. It also keeps two copies of each image that is
+//! in no registry (ADR 0033).
 //!
 //! ```text
 //!   revisions, reports --ImageOrders--> assignments --> each host fetches --HostImages--> the log --> readiness

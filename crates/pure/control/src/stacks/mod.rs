@@ -1,4 +1,5 @@
-//! Deploys stacks: brings their services to the wanted revision, or back to the last good one (ADR 0032).
+//! The leader's state machine for deploys: brings a stack's services to the wanted revision, or back to the last good
+//! revision after a failure (ADR 0032).
 //!
 //! ```text
 //!   Fetching --> Applying --> Deployed

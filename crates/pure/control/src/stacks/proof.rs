@@ -1,5 +1,5 @@
-//! Makes a release wait for the verdict of [`crate::visits`]: its new tasks are on probation, and its deploy ends only
-//! when they answer.
+//! Makes a deploy wait for the site checks of [`crate::visits`]. While an old task still serves, a new task gets no
+//! visitors until it passes a check. The deploy ends only when the new tasks answer.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Removes the versions of secrets and configs, and the configs of shipped files, that nothing names any more.
+//! Garbage collection for secrets and configs: removes the old versions, and the configs with a stack's shipped files,
+//! that nothing refers to any more.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

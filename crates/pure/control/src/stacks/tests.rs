@@ -1,4 +1,5 @@
-//! Deploys in the small swarm of [`crate::tests`]. Every decision is made by a leader that remembers nothing.
+//! Tests of deploys, in the test swarm of [`crate::tests`]. The leader keeps no memory between its decisions, as if it
+//! had just been elected.
 
 mod automation;
 mod two_copies;

@@ -1,4 +1,5 @@
-//! Brings one service to a revision's spec, and first removes what is in its way.
+//! Updates one service to its spec in a revision. It first removes obsolete services that still hold the service's
+//! ports or data.
 
 use std::collections::BTreeSet;
 

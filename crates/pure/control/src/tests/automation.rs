@@ -1,4 +1,5 @@
-//! Automation in the small swarm. The simulator adds changes of leader and wrong clocks.
+//! Helpers for the tests of automation, which run in the small test swarm. Changes of leader and wrong clocks are left
+//! to the simulator.
 
 mod canaries;
 pub(crate) mod images;

@@ -1,4 +1,5 @@
-//! Tests of tasks whose node is away: which are left alone, which wait for the failover delay, and what hosts are told.
+//! Tests of tasks whose node is down: which tasks are left alone, which wait for the failover delay, and what hosts are
+//! told.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests of `skep.stop-after`: never two instances, whatever happens to a host.
+//! Tests of the label `skep.stop-after`: a service with this label never runs two instances, whatever happens to a
+//! host.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tasks in a swarm whose clock is wrong for a while.
+//! Tests that restarts and updates recover after a clock in the swarm has been wrong for a while.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The one answer to whether a service is back, for the commands that wait outside a deploy.
+//! Decides whether a service serves again after it was started or restarted. All commands that wait for a service
+//! outside a deploy use this answer.
 
 use skep_model::Timestamp;
 use skep_model::overview::StartProof;

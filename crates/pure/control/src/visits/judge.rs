@@ -1,4 +1,5 @@
-//! Gives the verdict on one service, and on its release.
+//! Turns the results of the site checks into a verdict: whether a service serves its visitors, and whether its new
+//! release is good.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

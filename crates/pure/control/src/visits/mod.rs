@@ -1,4 +1,5 @@
-//! Judges services from their visitors' side (ADR 0044).
+//! Site checks: the leader sends requests to each service's tasks as a visitor would, and judges whether the service
+//! works (ADR 0044).
 //!
 //! ```text
 //!   View --sites--> orders --caller--> answers --> sights, traffic --judge--> SiteVerdict, the end of a probation

@@ -1,4 +1,5 @@
-//! The leader's knowledge of one running task: its last answers and listeners, and when it is checked again.
+//! The state of the site checks for one running task: its last answers, the ports that it listens on, and when it is
+//! checked next.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

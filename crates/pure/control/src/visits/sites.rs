@@ -1,4 +1,5 @@
-//! Finds the ways by which visitors reach each service, and the pages that stand for them.
+//! Finds the routes and published ports by which visitors reach each service, and chooses the pages that the leader
+//! requests to check them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

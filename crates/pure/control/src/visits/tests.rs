@@ -1,4 +1,4 @@
-//! The leader's checks in the small swarm of [`crate::tests`], with a clock that the test moves.
+//! Tests of the leader's site checks, in the test swarm of [`crate::tests`], with a clock that the test moves.
 
 use skep_model::proxy::HTTP_LABEL;
 use skep_model::verdict::FaultSeverity::{self, Degraded, Down};

@@ -1,5 +1,5 @@
-//! Judges a service by what the proxies have answered to its visitors. Requests that were the client's fault count
-//! neither way, so a scanner can neither raise nor hide a fault.
+//! Judges a service by the responses that its real visitors got from the proxies. Client errors count as neither good
+//! nor bad, so a scanner can neither cause nor hide a fault.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

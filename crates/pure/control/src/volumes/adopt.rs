@@ -1,4 +1,5 @@
-//! Makes the record of a volume that a service uses, and takes data that exists already as its home.
+//! Creates the swarm's record of a volume when a service first uses it. If a node already has data in that volume, this
+//! node becomes the volume's home.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Resolves the claims of pods: to the volumes that have their homes, and to the mounts that a host gets.
+//! Resolves the `PersistentVolumeClaims` of pods to skep's volumes, for the scheduler, and to the mounts that a host
+//! gets.
 
 use std::sync::Arc;
 

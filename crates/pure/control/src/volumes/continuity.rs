@@ -1,5 +1,7 @@
-//! Remembers the facts that a service's data depends on beside its files, and gives them to its next tasks: the host
-//! name, and the passwords in a database (ADR 0058). Only services of `skep deploy` get this.
+//! Remembers what a service's data depends on besides its files: the host name, and the passwords stored in a database
+//! (ADR 0058).
+//!
+//! The service's next tasks get these values. This applies only to services of `skep deploy`.
 
 use std::sync::Arc;
 

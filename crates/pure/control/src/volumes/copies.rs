@@ -1,4 +1,5 @@
-//! Keeps a task to the nodes that have files in its volumes and folders without a home.
+//! Restricts a task to the nodes that already have files in its volumes and bind mounts, when the swarm has recorded no
+//! home node for this data.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

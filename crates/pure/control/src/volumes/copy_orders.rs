@@ -1,4 +1,4 @@
-//! Tells a host its part in a replicated volume.
+//! Builds the order that tells a host what to do with its copy of a replicated volume.
 
 use skep_model::NodeId;
 use skep_model::volume::replication::{CopyOrder, CopyRole, LinkOrder, Pair, PairPhase, ReplicationOrder};

@@ -1,4 +1,5 @@
-//! Repeats a move that `kubectl drain` has asked for. kubectl asks once, and then waits for the pod's end.
+//! Retries a volume move that `kubectl drain` has asked for. The leader must retry by itself, because kubectl asks only
+//! once and then waits for the pod to end.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Decides whether a group's tasks could follow their volumes to another node, in spite of their folders of the host.
+//! Decides whether tasks can follow their volumes to another node although they also have bind mounts, whose files do
+//! not move.
 
 use skep_model::NodeId;
 use skep_store::View;

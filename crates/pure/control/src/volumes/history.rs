@@ -1,4 +1,4 @@
-//! Remembers the volumes that each service has written to, and the nodes on which it had its folders of the host.
+//! Records the volumes that each service has written to, and the nodes on which it has used its bind mounts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

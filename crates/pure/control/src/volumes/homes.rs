@@ -1,4 +1,5 @@
-//! Keeps a volume's record in line with what the hosts report, and ends the life of spent copies and of the record.
+//! Keeps the swarm's record of a volume in line with what the hosts report. It also expires old copies of the volume,
+//! and removes the record when nothing is left.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tells each host its jobs. It gets the target's credentials only while it has one, and only its jobs' passwords.
+//! Builds the orders that tell each host its backup and restore jobs. A host gets the backup target's credentials only
+//! while it has a job, and gets only the passwords for its own jobs.
 
 use std::collections::BTreeMap;
 

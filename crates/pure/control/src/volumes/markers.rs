@@ -1,4 +1,5 @@
-//! Judges the markers that nodes other than a volume's home report: which copy is the data, and which may be a clone.
+//! Handles copies of a volume that appear on nodes other than its home. From each copy's marker (the volume's id and
+//! epoch), it decides which copy is the real data and which may be a cloned disk.
 
 use skep_model::NodeId;
 use skep_model::volume::Home;

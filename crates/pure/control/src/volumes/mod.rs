@@ -1,4 +1,7 @@
-//! Volumes with a home (ADR 0027): which node has a volume's data, when it moves, and where its tasks may run.
+//! The leader's management of volumes (ADR 0027).
+//!
+//! Each volume has a *home*, the node that holds its data. This module decides where the home is, when the data moves,
+//! and where the volume's tasks may run.
 //!
 //! `uses` finds the services of each volume, and the groups of volumes that must be on one node. `homes` keeps each
 //! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.

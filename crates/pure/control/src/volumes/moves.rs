@@ -1,4 +1,5 @@
-//! Takes a group of volumes to another node: decides when and where, and steps through the phases.
+//! The state machine that moves volumes to another node. Volumes that a task mounts together form a group, and move
+//! together.
 //!
 //! ```text
 //!   Copying --target has caught up--> Finishing --target reports the marker--> the target is the home

@@ -1,5 +1,5 @@
-//! Tells every host where the homes are and which services write there, and finds the plain container that a task waits
-//! for (ADR 0022).
+//! Tells every host which node holds each volume and which services write to it. It also finds the plain container that
+//! blocks a task by writing to the task's data (ADR 0022).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

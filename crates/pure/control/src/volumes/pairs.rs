@@ -1,4 +1,5 @@
-//! Reads the records of replicated volumes and the hosts' reports of them, and says why their tasks wait (ADR 0054).
+//! Queries about replicated volumes, from their records and the hosts' reports, including why a volume's tasks wait
+//! (ADR 0054).
 
 use std::collections::BTreeSet;
 

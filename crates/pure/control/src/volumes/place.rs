@@ -1,4 +1,4 @@
-//! Says where a task's data lets it run, and why it has to wait.
+//! Tells the scheduler on which nodes a task's volumes allow it to run, or why the task has to wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 

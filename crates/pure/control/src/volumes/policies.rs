@@ -1,5 +1,5 @@
-//! Finds the labels that count for a volume, among those of all the mounts that write to it, and stores the part of
-//! them that outlives the mounts.
+//! Computes a volume's backup and standby policy from the labels of all mounts that write to it. It stores the part of
+//! the policy that must outlive these mounts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Working copies of the volumes' records, and the facts about nodes that all decisions about them need.
+//! Editable copies of the volumes' records for one decision of the leader, with queries such as whether a volume's node
+//! is up and has the data.
 
 use std::collections::BTreeMap;
 

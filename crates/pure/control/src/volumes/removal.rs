@@ -1,4 +1,4 @@
-//! Keeps the data of a volume that a user removed on its home for a day, so that `skep volume undo` can bring it back.
+//! Keeps the data of a removed volume on its node for a day, so that `skep volume undo` can bring it back.
 
 use skep_model::Timestamp;
 use skep_model::volume::SpentCopy;

@@ -1,8 +1,9 @@
-//! The rules for a volume with a home that several replicas name, while no label says whether they share it.
+//! The rules for a volume that several replicas of one service mount, when no label says whether they share it.
 //!
-//! Readers all run on the home. One writer runs there and the others wait: elsewhere they would start empty, and
-//! beside it they would be a second server on its files. Replicas that begin together, on a volume that another service
-//! writes to as well, are meant to share it.
+//! Replicas that only read all run on the volume's home node. Of replicas that write, one runs there and the others
+//! wait: on another node they would start empty, and on the same node they would be a second server on the same files.
+//! The exception is replicas that start together, on a volume that another service also writes to. They are assumed to
+//! share the volume.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Keeps a volume's two block copies, and is the arbiter between them (ADR 0054).
+//! The leader's side of replicated volumes, which DRBD mirrors between two hosts (ADR 0054). The leader maintains the
+//! two block copies, and decides which copy continues after a failure.
 //!
 //! `phases` steps a pair through its phases, and `arbiter` chooses the copy that goes on after a failure. `seconds`
 //! finds a node for the second copy, and `links` connects the two. `conversion` turns a folder into a device and back.

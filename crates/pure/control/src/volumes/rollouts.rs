@@ -1,4 +1,4 @@
-//! Keeps the conversion of a volume from failing the deploy or update that has asked for it.
+//! Keeps a deploy or update from timing out or failing while one of its volumes is converted to a replicated volume.
 
 use std::time::Duration;
 

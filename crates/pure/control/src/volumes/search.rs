@@ -1,8 +1,9 @@
-//! Asks the nodes who has a task's data, before a task is placed whose volume or folder has no home, and
-//! before its other volumes go to another node.
+//! Asks all nodes whether they have files in a task's volume or bind mount, when the swarm has recorded no home node
+//! for it.
 //!
-//! The questions are derived from these tasks, so they need no state and end with the wait. An answer repeats
-//! the time in its question, which proves that the host looked after the task was made.
+//! The leader asks before it places the task, and before the task's other volumes move to another node. The questions
+//! are derived from the waiting tasks, so they need no stored state. An answer repeats the time in its question, which
+//! proves that the host looked after the task was created.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Gives a group of volumes a standby on a second node, and promotes it when the home is down (ADR 0031).
+//! Chooses a second node to keep a standby copy of a group of volumes, and promotes the standby when the node with the
+//! data is down (ADR 0031).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The tasks that would need their folders of the host on another node, if their volumes went there.
+//! Finds the tasks that have bind mounts, and that would need these folders on another node if their volumes moved
+//! there.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The volumes that a task mounts, found once for each view. Rules that go through a task's volumes ask about each of
-//! them, which would otherwise cost the square of their number.
+//! A cache of the volumes that each task mounts. Without it, rules that look at each of a task's volumes would take
+//! quadratic time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

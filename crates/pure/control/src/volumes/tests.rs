@@ -1,4 +1,5 @@
-//! Homes and moves, with hosts whose disks take the agent's steps and whose copies advance when the test says so.
+//! The fixture for the tests of volumes. Its fake hosts follow the agent's real decisions, and copying advances only
+//! when the test says so.
 
 mod backups;
 mod disks;

@@ -1,5 +1,5 @@
-//! Keeps a service to the folder of a host that its only writer had. The same path on another node is an older copy,
-//! unless both come from one file server.
+//! Keeps a service on the node where it last wrote to a bind mount, if it was the only writer. The same path on another
+//! node holds an older copy, unless both nodes mount it from the same file server.
 
 use std::collections::BTreeSet;
 

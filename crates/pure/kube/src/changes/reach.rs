@@ -1,6 +1,8 @@
-//! Finds from the store's events the objects of a kind that may have changed. Too many cost only time, and too few
-//! lose a change, so an event or a kind without a rule here reaches the whole kind. One test checks the rules against
-//! a comparison of all objects, and with `CHECK_CHANGES=1` every test of this crate does.
+//! Finds the Kubernetes objects of one kind that the store's events may have changed.
+//!
+//! Naming too many objects only costs time, but naming too few loses a change. So an event or a kind without a rule
+//! here counts as changing all objects of the kind. One test checks the rules against a comparison of all objects, and
+//! with `CHECK_CHANGES=1` every test of this crate does.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A step is one entry of the Raft log, with what it did to the objects of each kind.
+//! One step in the change log for watches: an entry of the Raft log, with its effect on the objects of each kind.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,5 @@
-//! The resourceVersion of objects with a computed part. The store does not know when such an object last changed.
+//! Tracks the `resourceVersion` of objects that are partly computed, such as a Deployment with its status. The store
+//! does not know when such an object last changed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

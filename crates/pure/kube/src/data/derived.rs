@@ -1,4 +1,5 @@
-//! The ConfigMap with the swarm's root certificate, and Docker's secrets and configs, which show without their data.
+//! The `ConfigMaps` and Secrets that skep computes instead of storing: the `ConfigMap` with the swarm's root
+//! certificate, and Docker's secrets and configs, which are shown without their data.
 
 use serde_json::{Value, json};
 use skep_model::STACK_LABEL;

@@ -1,4 +1,5 @@
-//! ConfigMaps and Secrets. The document keeps their keys, and a `DataSet` of the same name has the values.
+//! Kubernetes `ConfigMaps` and Secrets. The stored object has only their keys, and a separate `DataSet` of the same
+//! name has the values.
 
 mod derived;
 

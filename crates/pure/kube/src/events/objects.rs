@@ -1,4 +1,4 @@
-//! The events of workloads, claims, Services and routes.
+//! Computes the Kubernetes Events of workloads, claims, Services and routes.
 
 use std::collections::BTreeMap;
 

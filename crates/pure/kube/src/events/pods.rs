@@ -1,4 +1,4 @@
-//! The events of pods, from their tasks.
+//! Computes the Kubernetes Events of pods from the state of their tasks.
 
 use serde_json::Value;
 use skep_control::volumes::obstacle;

@@ -1,4 +1,4 @@
-//! Makes the derived events of one object.
+//! A builder for the computed Kubernetes Events of one object.
 
 use serde_json::{Value, json};
 use skep_kubeapi::catalog;

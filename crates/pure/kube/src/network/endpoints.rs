@@ -1,4 +1,5 @@
-//! Endpoints and EndpointSlices. Both show the backends of a Service, and those that users write set them.
+//! The kinds Endpoints and `EndpointSlice`. skep computes them to show the backends of a Service, and users can write
+//! them to set the backends by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 

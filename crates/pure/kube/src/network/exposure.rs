@@ -1,4 +1,4 @@
-//! Compiles the fields that say at which addresses, and for which clients, a Service is published.
+//! Compiles the fields of a Service that say at which addresses it is published, and which clients may connect.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,4 +1,5 @@
-//! Compiles NetworkPolicies.
+//! The kind `NetworkPolicy`: checks a policy, and compiles it to the rules from which the leader builds the pods'
+//! firewalls.
 
 use ipnet::Ipv4Net;
 use serde_json::Value;

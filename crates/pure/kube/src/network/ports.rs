@@ -1,4 +1,4 @@
-//! Reads the fields that the kinds of this module share.
+//! Reads the fields that Services, Endpoints and `NetworkPolicies` have in common, such as ports and protocols.
 
 use serde_json::Value;
 use skep_model::kubernetes::services::PortTarget;

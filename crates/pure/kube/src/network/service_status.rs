@@ -1,4 +1,5 @@
-//! Shows Services to clients: their status, their problems, and those that nobody has stored.
+//! Computes what clients see of Services: their status, their problems, and the Services that skep provides without a
+//! stored object.
 
 use serde_json::{Value, json};
 use skep_control::pod_network::Services;

@@ -1,4 +1,4 @@
-//! Compiles Services.
+//! The kind Service: checks a Kubernetes Service, and compiles it to the resource that the leader reads.
 
 use std::collections::BTreeSet;
 

@@ -1,3 +1,6 @@
+//! Tests of Kubernetes Services and `NetworkPolicies`: addresses, published ports, and the traffic that a policy
+//! allows.
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Leases: stored ones, by which applications elect a leader, and one for each node, which `kubectl describe` reads.
+//! Kubernetes Leases. Applications store Leases to elect a leader. skep also shows a computed Lease for each node,
+//! because `kubectl describe` reads it.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

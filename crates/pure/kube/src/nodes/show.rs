@@ -1,4 +1,4 @@
-//! Computes a Node and its row.
+//! Builds the Kubernetes Node object for a swarm node, and its row in `kubectl get nodes`.
 
 use std::collections::BTreeMap;
 

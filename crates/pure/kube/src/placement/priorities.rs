@@ -1,4 +1,4 @@
-//! PriorityClasses. The scheduler finds a pod's class by its name.
+//! The kind `PriorityClass`. The scheduler finds a pod's class by its name.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,5 @@
-//! Compiles one container, without its mounts and its place in the pod.
+//! Compiles one container of a `PodSpec` to a swarm container spec. Other modules add its mounts and its order in the
+//! pod.
 
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};

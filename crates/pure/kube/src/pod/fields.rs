@@ -1,4 +1,4 @@
-//! What skep does with each field of a PodSpec.
+//! The table that says for each field of a `PodSpec` whether skep supports, ignores or refuses it.
 
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only, Refused};

@@ -1,4 +1,6 @@
-//! Compiles the rules of a container's runs. Release 0.2 accepted their fields, and did not carry them out.
+//! Compiles the settings of how a container's runs begin and end. Release 0.2 accepted these fields but ignored them. A
+//! workload with pods from that release gets the settings only with its next change of template, so that an upgrade
+//! replaces no pod.
 
 use serde_json::Value;
 use skep_model::lifecycle::ContainerRole;

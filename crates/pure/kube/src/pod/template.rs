@@ -1,4 +1,4 @@
-//! Puts the containers of a pod together, in their order.
+//! Assembles the compiled containers of a pod into one task template, with their start order.
 
 use std::time::Duration;
 

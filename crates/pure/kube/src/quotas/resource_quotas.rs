@@ -1,5 +1,7 @@
-//! ResourceQuotas. They count what the objects ask for, and refuse a write that raises it too far. The leader
-//! holds back CronJobs and autoscalers by the [`PodQuota`] that each is compiled to.
+//! Kubernetes `ResourceQuotas`. A quota adds up what the objects of a namespace ask for, and refuses a write that would
+//! exceed it.
+//!
+//! Each quota is also compiled to a [`PodQuota`], by which the leader limits `CronJobs` and autoscalers.
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;

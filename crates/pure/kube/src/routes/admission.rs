@@ -1,5 +1,7 @@
-//! Stores the routes of an object, and decides who may. As with labels, an operator keeps the routes that an admin has
-//! deployed, and neither adds nor changes any: a route can take the requests of any other stack.
+//! Stores the HTTP routes of a Kubernetes object, and decides who may change them.
+//!
+//! As with routing labels, a caller with the operator role may keep the routes that an admin has deployed, but may not
+//! add or change any. A route could take the requests of any other stack.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The annotations of ingress-nginx, Traefik and cert-manager. Reading one removes it, so the rest is not understood.
+//! Reads the annotations of ingress-nginx, Traefik and cert-manager. Reading an annotation removes it from the set, so
+//! whatever is left at the end is unsupported.
 
 use std::collections::BTreeSet;
 

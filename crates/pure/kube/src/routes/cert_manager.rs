@@ -1,4 +1,5 @@
-//! cert-manager's kinds. The leader signs or orders what they are compiled to, and its sweep writes the Secrets.
+//! A built-in replacement for cert-manager: Certificate, Issuer and `ClusterIssuer`. The leader signs or orders the
+//! certificates, and then writes them to their Secrets.
 
 mod annotated;
 mod certificates;

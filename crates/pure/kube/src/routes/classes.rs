@@ -1,4 +1,5 @@
-//! IngressClass and GatewayClass. The proxy serves those with its controller, and undefined ones with a public name.
+//! The kinds `IngressClass` and `GatewayClass`. skep's proxy serves a class that names skep's controller. It also
+//! serves an undefined class with a well-known public name, such as `nginx`.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

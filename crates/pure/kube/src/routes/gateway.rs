@@ -1,4 +1,5 @@
-//! Gateway. It starts nothing: its listeners select ports of the proxy, and say which routes may use them.
+//! The Gateway API's kind Gateway. A Gateway starts no process here: its listeners select ports of skep's proxy, and
+//! say which routes may use them.
 
 use std::collections::BTreeSet;
 

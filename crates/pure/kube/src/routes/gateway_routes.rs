@@ -1,4 +1,4 @@
-//! HTTPRoute and TCPRoute.
+//! The Gateway API's kinds `HTTPRoute` and `TCPRoute`, compiled to routes of skep's proxy.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! ReferenceGrant: a namespace lets the routes and Gateways of another one name its Services and Secrets.
+//! The Gateway API's kind `ReferenceGrant`, by which a namespace lets the routes and Gateways of another namespace
+//! refer to its Services and Secrets.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! Ingress.
+//! The kind Ingress, compiled to routes and certificates of skep's proxy.
 
 use std::collections::BTreeSet;
 

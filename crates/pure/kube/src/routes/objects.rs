@@ -1,4 +1,5 @@
-//! Finds the objects that a route names. Compiling sees the pending write, and a status sees the View.
+//! Looks up the objects that a route refers to. While a write is compiled, the lookup includes that pending write. For
+//! a status, it sees only the committed state.
 
 use serde_json::Value;
 use skep_model::kubernetes::ObjectName;

@@ -1,7 +1,7 @@
-//! Decides for which classes and Gateways the proxy stands in, if nobody has defined them.
+//! Decides which undefined `IngressClasses`, `GatewayClasses` and Gateways skep's proxy serves.
 //!
-//! Clusters keep a route private by its class, and the proxy answers on every host. A private class can have any name,
-//! so this is a list of the public ones.
+//! Clusters often keep a route private by giving it a private class, but skep's proxy answers on every host. A private
+//! class can have any name, so this module lists the names that are known to be public.
 
 /// The names under which controllers install themselves. Amazon's `alb` is missing, because it is private by default.
 const CONTROLLERS: &str = "apisix caddy cilium contour eg envoy gce haproxy istio kong nginx skep traefik";

@@ -1,4 +1,5 @@
-//! The parts that the statuses of routes, Gateways and classes share.
+//! Builds the parts of a status that routes, Gateways and their classes have in common, such as conditions and
+//! addresses.
 
 use serde_json::{Value, json};
 use skep_control::routing::Routing;

@@ -1,3 +1,5 @@
+//! Tests of Ingresses and the Gateway API: the precedence of routes, annotations, and who may change a route.
+
 use serde_json::{Value, json};
 use skep_control::dispatch::assignments;
 use skep_control::routing::Routing;

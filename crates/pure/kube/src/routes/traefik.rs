@@ -1,4 +1,5 @@
-//! Traefik's kinds. Each object becomes the options that Traefik's labels would have, which the proxy reads already.
+//! Traefik's custom resources, such as `IngressRoute` and Middleware. Each object is converted to the options that
+//! Traefik's labels would have, because the proxy already reads those options.
 
 mod definitions;
 mod forward_auth;

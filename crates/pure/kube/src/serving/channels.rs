@@ -1,4 +1,5 @@
-//! Kubernetes' protocols for several streams on one connection. The first byte of a message names its channel.
+//! Kubernetes' channel protocols, which carry several streams, such as stdin and stdout, on one connection. The first
+//! byte of each message names its channel.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,5 @@
-//! Finds the container that logs, exec, attach and port-forward are about, and says what its host must do.
+//! Finds the container that a request for logs, exec, attach or port-forward refers to, and builds the order for that
+//! container's host.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The parameters `labelSelector` and `fieldSelector`.
+//! Parses and applies the query parameters `labelSelector` and `fieldSelector`.
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status};

@@ -1,4 +1,4 @@
-//! The pages of a node's kubelet that skep serves, and who may read them.
+//! The kubelet endpoints that skep serves for each node, and who may read them.
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::{Action, User, authorize};

@@ -1,4 +1,4 @@
-//! Answers get and list.
+//! Answers the get and list requests of the Kubernetes API, including paging.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

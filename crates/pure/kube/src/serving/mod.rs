@@ -1,4 +1,5 @@
-//! The API on the wire, without its sockets: what a URL asks for, and the bytes of lists, watches and streams.
+//! The wire protocol of the Kubernetes API, without any I/O: parses request URLs, and produces the bytes of lists,
+//! watches and streams.
 //!
 //! Read first: `target`, then `listing` and `watch`.
 

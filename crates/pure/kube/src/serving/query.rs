@@ -1,4 +1,4 @@
-//! The parameters in a URL.
+//! Reads the query parameters of a request to the Kubernetes API.
 
 use std::collections::BTreeMap;
 

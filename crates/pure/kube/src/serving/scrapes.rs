@@ -1,4 +1,4 @@
-//! Makes the pages that Prometheus expects of Kubernetes from a host's own page of metrics.
+//! Builds the metrics pages that Prometheus scrapes from a Kubernetes cluster, out of a host's own metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};

@@ -1,8 +1,8 @@
-//! The events of a watch, from the log of changes.
+//! Produces the events of a Kubernetes watch from the manager's log of changes.
 //!
-//! The events of the entry N of the Raft log have the version 2N, like their objects. Lists and bookmarks have 2N+1. A
-//! client resumes from the last version that it got, perhaps on another manager. With 2N it has at least the first
-//! event of that entry, and gets the others again. Most entries have only one.
+//! Events from entry N of the Raft log have the resource version 2N, like their objects. Lists and bookmarks have 2N+1.
+//! A client resumes from the last version that it got, perhaps on another manager. A client at 2N is sure to have only
+//! the first event of that entry, so it gets the entry's other events again. Most entries have only one event.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

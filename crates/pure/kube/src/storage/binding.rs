@@ -1,4 +1,4 @@
-//! Binds a claim: to a PersistentVolume that fits, or else to a volume of its own.
+//! Binds a `PersistentVolumeClaim` to a `PersistentVolume` that fits, or else provisions a new volume for it.
 
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};

@@ -1,4 +1,5 @@
-//! StorageClasses. They differ only in their name, their reclaim policy and their number of copies.
+//! The kind `StorageClass`. In skep, classes differ only in their name, their reclaim policy and their number of
+//! copies.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! Turns the parameters of a class and the request of a claim into the labels of a replicated volume.
+//! Converts a `StorageClass`'s parameters and a claim's requested size to the labels that ask for a replicated volume.
 
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};

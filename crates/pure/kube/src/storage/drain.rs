@@ -1,4 +1,4 @@
-//! The eviction of a pod whose data is on a cordoned node, as `kubectl drain` asks for it.
+//! Handles `kubectl drain` for a pod with data on the drained node: the eviction starts a move of the pod's volumes.
 
 use skep_control::volumes::preview_drain;
 use skep_model::NodeId;

@@ -1,4 +1,4 @@
-//! The mounts of a pod's claims and NFS volumes. The caller adds the target.
+//! Builds the mounts for a pod's claims and NFS volumes. The caller adds the path in the container.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,5 @@
-//! The claims that a StatefulSet makes from its templates. They outlive it unless its retention policy says otherwise.
+//! Creates the `PersistentVolumeClaims` of a `StatefulSet` from its claim templates. The claims outlive the
+//! `StatefulSet` unless its retention policy says otherwise.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

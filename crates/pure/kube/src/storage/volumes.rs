@@ -1,4 +1,5 @@
-//! PersistentVolumes: those that an admin writes, and one for each claim that has a volume of its own.
+//! The kind `PersistentVolume`. An admin can write such objects, and skep also shows a computed `PersistentVolume` for
+//! each claim that has a provisioned volume.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! CronJobs become services with a schedule.
+//! Tests that a `CronJob` becomes a service with the same schedule.
 
 use serde_json::{Value, json};
 

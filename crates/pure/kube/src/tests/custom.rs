@@ -1,4 +1,4 @@
-//! Custom resources, and the statuses that clients write.
+//! Tests of custom resources, and of the statuses that clients write.
 
 use serde_json::{Value, json};
 use skep_kubeapi::patch::PatchType;

@@ -1,4 +1,4 @@
-//! The options of a deletion, owners, and the order in which the leader empties a namespace.
+//! Tests of deletion: grace periods, owner references, and the order in which the leader empties a namespace.
 
 use std::collections::BTreeSet;
 

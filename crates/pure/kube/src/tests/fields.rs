@@ -1,4 +1,5 @@
-//! Walks the schema of every kind, and makes the reference page of fields.
+//! Tests that every field of every kind is supported, ignored or refused, and that the reference page of fields is up
+//! to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

@@ -1,4 +1,5 @@
-//! Guards at the edges: of load balancers, of network policies, and of Docker's tasks.
+//! Tests of edge cases that could expose something by accident: private load balancers, exceptions in network policies,
+//! and the logs of Docker's tasks.
 
 use serde_json::json;
 use skep_access::kubernetes::User;

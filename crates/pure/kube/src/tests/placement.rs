@@ -1,4 +1,4 @@
-//! Where pods run, and when they may be evicted.
+//! Tests of where pods are placed, and of when they may be evicted.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! PodSpecs, ConfigMaps and Secrets, from the request to what a host resolves.
+//! Tests of `PodSpecs`, `ConfigMaps` and Secrets, from the API request to the values that a host gives to a container.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! LimitRanges and ResourceQuotas.
+//! Tests of `LimitRanges` and `ResourceQuotas`.
 
 use serde_json::json;
 

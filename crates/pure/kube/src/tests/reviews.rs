@@ -1,4 +1,4 @@
-//! The rights and tokens of service accounts, and their reviews.
+//! Tests of the rights and tokens of service accounts, and of the review requests that ask about them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

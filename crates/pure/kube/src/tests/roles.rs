@@ -1,4 +1,4 @@
-//! skep's roles, Kubernetes' roles, and the tokens of service accounts.
+//! Tests of authorization: skep's roles, Kubernetes' RBAC roles, and the tokens of service accounts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Claims, their binding, and the way of their data.
+//! Tests of `PersistentVolumeClaims`: how they are bound, and what happens to their data.
 
 use serde_json::{Value, json};
 use skep_control::dispatch::Assigner;

@@ -1,4 +1,4 @@
-//! Versions, deletions, and writes at the same time.
+//! Tests of the write verbs: resource versions, deletions and concurrent writes.
 
 use serde_json::json;
 use skep_access::{Caller, Denied, Intent};

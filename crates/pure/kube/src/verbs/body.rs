@@ -1,4 +1,4 @@
-//! Makes the object that a client wants out of a request's body and the present object.
+//! Builds the object that a client wants from the request's body and the object's present state.
 
 use serde_json::Value;
 use skep_kubeapi::custom::{add_defaults, prune};

@@ -1,4 +1,5 @@
-//! Adds the storing or the removal of an object to a write, with all that follows from it.
+//! Validates and compiles an object, and adds its storing or removal to the pending write. It also adds the changes to
+//! other objects that follow from this.
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, catalog, defaults, validate};

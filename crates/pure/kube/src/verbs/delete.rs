@@ -1,4 +1,4 @@
-//! Deletions and evictions.
+//! Handles requests to delete an object or to evict a pod.
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::{Action, authorize};

@@ -1,4 +1,4 @@
-//! The stored objects that name a deleted one as their owner.
+//! Cascading deletion: finds the objects that name a deleted object as their owner, and deletes or orphans them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Collects the objects whose owner has vanished without a write, or has never existed. Such owners are noted when the
-//! dependent is written, so the sweep looks at no other document.
+//! Garbage collection of objects whose owner has vanished without a deletion, or has never existed.
+//!
+//! Such owners are noted when the dependent object is written, so the leader's sweep need not look at any other object.
 
 use std::collections::BTreeMap;
 

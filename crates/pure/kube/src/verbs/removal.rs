@@ -1,5 +1,7 @@
-//! Takes a stored object from its deletion to its removal. While it waits, it is terminating, and the leader's sweep
-//! deletes it again after each change. As in Kubernetes, a finalizer records what is to happen to its dependents.
+//! Takes an object from the delete request to its removal from the store.
+//!
+//! While the object has to wait, it is terminating, and the leader's sweep retries the removal after each change. As in
+//! Kubernetes, a finalizer records what is to happen to the object's dependents.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

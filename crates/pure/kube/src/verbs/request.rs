@@ -1,4 +1,4 @@
-//! A request that writes, and its result.
+//! The types for a write request to the Kubernetes API, and for its result.
 
 use serde_json::Value;
 use skep_access::Intent;

@@ -1,4 +1,4 @@
-//! Requests that are sent like a creation and store nothing: reviews, and `kubectl create token`.
+//! Handles the POST requests that store nothing: access and token reviews, and `kubectl create token`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

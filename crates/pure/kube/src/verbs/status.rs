@@ -1,4 +1,4 @@
-//! Separates an object from its status in a write. Only the subresource `status` changes that.
+//! Keeps writes to an object apart from writes to its status. Only the subresource `status` may change the status.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! The form in which a write stores an object.
+//! Converts an object to the form in which it is stored, without the parts that skep computes.
 
 use serde_json::Value;
 

@@ -1,5 +1,7 @@
-//! The leader's chores: empties terminating namespaces, removes objects that have waited, expired or lost their owners,
-//! and makes the claims of a StatefulSet that was scaled from elsewhere.
+//! The leader's sweep, a background clean-up of Kubernetes objects. It empties terminating namespaces, and removes
+//! objects that are due for deletion, have expired or have lost their owners.
+//!
+//! It also creates the claims of a `StatefulSet` that was scaled without a write to its object.
 
 use std::collections::BTreeSet;
 

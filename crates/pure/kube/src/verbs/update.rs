@@ -1,4 +1,4 @@
-//! Create, replace, patch and apply.
+//! Handles the verbs that create or change an object: create, replace, patch and apply.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! A new ReplicaSet or ReplicationController adopts the users' pods that it selects. They keep their own services, and
-//! the set makes that many pods fewer.
+//! Adoption of pods: a new `ReplicaSet` or `ReplicationController` takes over the user-created pods that its selector
+//! matches.
+//!
+//! These pods keep their own services, and the set creates that many fewer pods.
 
 use serde_json::{Value, json};
 use skep_model::kubernetes::ObjectName;

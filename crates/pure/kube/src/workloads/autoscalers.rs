@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscalers. One becomes the `skep.scale` labels of its target's service.
+//! The kind `HorizontalPodAutoscaler`. An autoscaler is compiled to `skep.scale` labels on the service of its target.
 
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};

@@ -1,4 +1,4 @@
-//! The cells that the tables of several workloads have.
+//! The table columns that `kubectl get` shows for several kinds of workloads.
 
 use serde_json::Value;
 use skep_model::Timestamp;

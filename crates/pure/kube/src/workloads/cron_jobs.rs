@@ -1,4 +1,4 @@
-//! CronJobs, on the schedules of `skep.cron`.
+//! The kind `CronJob`, compiled to a service with a `skep.cron` schedule.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! DaemonSets.
+//! The kind `DaemonSet`, compiled to a global service.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Deployments.
+//! The kind Deployment: compiles it to a swarm service, and computes its status.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

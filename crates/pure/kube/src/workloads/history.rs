@@ -1,4 +1,5 @@
-//! The templates that a workload has had. kubectl reads them as ReplicaSets or as ControllerRevisions.
+//! The revision history of a workload: the pod templates that it has had. kubectl reads them as `ReplicaSets` or as
+//! `ControllerRevisions`.
 
 use std::collections::BTreeSet;
 

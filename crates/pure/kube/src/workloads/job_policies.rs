@@ -1,4 +1,4 @@
-//! The indexes and the `podFailurePolicy` of a Job, or of a CronJob's template.
+//! Compiles the completion indexes and the `podFailurePolicy` of a Job, or of a `CronJob`'s template.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Jobs.
+//! The kind Job: compiles it to a swarm job, and computes its status.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,6 +1,8 @@
-//! Workloads and their pods. Each stored workload is compiled to one service ([`service`]), whose rules the leader
-//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`pod_counts`]). Docker's services show
-//! as workloads, too ([`docker`]).
+//! Kubernetes workloads, such as Deployments and Jobs, and their pods.
+//!
+//! Each stored workload is compiled to one swarm service ([`service`]), which the leader runs. Pods, `ReplicaSets` and
+//! all statuses are computed from that service's tasks ([`pod_counts`]). Docker's services appear as workloads, too
+//! ([`docker`]).
 
 mod adoption;
 pub(crate) mod autoscalers;

@@ -1,4 +1,4 @@
-//! Compiles a pod that a user has made to a service with one task.
+//! Compiles a standalone Pod, which a user has created without a workload, to a service with one task.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! Pods: the tasks of all services, and the pods that users make.
+//! The kind Pod. The tasks of all services appear as Pods, and users can also create Pods directly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Decides which pods a workload controls. One whose labels leave the selector is released: it runs on in the service,
-//! and another pod takes its place.
+//! Decides which pods a workload controls. A pod whose labels no longer match the selector is released: it keeps
+//! running in the service, and a new pod takes its place.
 
 use serde_json::Value;
 use skep_control::census::is_released;

@@ -1,5 +1,7 @@
-//! A workload whose object is deleted while pods run on. They keep their service, so a new object of the same name
-//! takes them over like any update, with all its guards for names and storage.
+//! Handles a workload that is deleted while its pods keep running.
+//!
+//! The pods keep their service, so a new workload of the same name takes them over like any update, with the usual
+//! protection of names and storage.
 
 use std::collections::BTreeSet;
 

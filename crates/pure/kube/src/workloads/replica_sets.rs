@@ -1,4 +1,5 @@
-//! ReplicaSets and ReplicationControllers that users make, and the revisions of Deployments.
+//! The kinds `ReplicaSet` and `ReplicationController`. Users can create both, and the revisions of a Deployment also
+//! appear as `ReplicaSets`.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! The status of a job, and the runs of a CronJob as Jobs.
+//! Computes the status of a Job, and shows the runs of a `CronJob` as Jobs.
 
 use serde_json::{Value, json};
 use skep_kubeapi::{catalog, defaults};

@@ -1,4 +1,4 @@
-//! The parts of a workload's service that all kinds compile alike.
+//! Compiles the parts of a workload's service that are the same for all kinds of workloads.
 
 use std::time::Duration;
 

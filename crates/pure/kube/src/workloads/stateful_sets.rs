@@ -1,4 +1,4 @@
-//! StatefulSets.
+//! The kind `StatefulSet`: compiles it to a swarm service whose pods have fixed names, and computes its status.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

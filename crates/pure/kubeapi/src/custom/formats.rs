@@ -1,4 +1,4 @@
-//! The keywords `format` and `pattern` of a schema.
+//! Checks strings against the keywords `format` and `pattern` in a custom resource's schema.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! Removes from a custom object what its schema does not have, and adds the schema's defaults.
+//! Prunes a custom object: removes the fields that its schema does not have, and adds the schema's defaults.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Gives an object the form that it would have after passing through Kubernetes' Go types.
+//! Normalizes a JSON object as Kubernetes does by decoding it into Go types: refuses wrong types, and drops empty
+//! values and unknown fields.
 
 use base64::Engine;
 use base64::alphabet::STANDARD;

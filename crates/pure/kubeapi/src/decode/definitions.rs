@@ -1,4 +1,5 @@
-//! Reads a CustomResourceDefinition from protobuf. Its schemas contain themselves, so the table cannot describe it.
+//! Reads a `CustomResourceDefinition` from protobuf. It needs its own decoder, because its schemas are recursive and
+//! the generated schema table cannot describe recursive types.
 
 use serde_json::{Map, Value};
 

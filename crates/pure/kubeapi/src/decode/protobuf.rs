@@ -1,6 +1,6 @@
-//! Reads Kubernetes' protobuf into the JSON that a client would have sent instead.
+//! Decodes a request in Kubernetes' protobuf encoding into the equivalent JSON.
 //!
-//! No type of the table contains itself, so the table bounds the depth.
+//! No type in the generated schema table is recursive, so the table limits the depth of a message.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

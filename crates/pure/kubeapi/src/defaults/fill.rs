@@ -1,4 +1,4 @@
-//! Reaches the fields of an object by paths with dots.
+//! Helpers that set default values in a JSON object, at paths such as `spec.replicas`.
 
 use serde_json::Value;
 

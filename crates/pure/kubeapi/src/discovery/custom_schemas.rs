@@ -1,4 +1,4 @@
-//! Publishes the schemas of the kinds that the table lacks.
+//! Publishes the OpenAPI schemas of custom kinds, which the generated schema table does not have.
 
 use serde_json::{Value, json};
 

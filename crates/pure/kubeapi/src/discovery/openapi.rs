@@ -1,4 +1,4 @@
-//! As much of OpenAPI as `kubectl apply`, `kubectl explain` and Helm read.
+//! Builds the OpenAPI documents. They have only the parts that `kubectl apply`, `kubectl explain` and Helm read.
 
 use serde_json::{Value, json};
 

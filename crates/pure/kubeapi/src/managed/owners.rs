@@ -1,4 +1,4 @@
-//! The entries of `metadata.managedFields`.
+//! Reads and writes the entries of `metadata.managedFields`, each of which lists the fields that one client owns.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Splits a value into the parts that can have different owners.
+//! Splits a JSON value into the parts that can have different owners in server-side apply, such as the items of a keyed
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Times, messages and limits. The end-to-end test `peer` compares the owners with those of Kubernetes.
+//! Tests of server-side apply: timestamps, error messages and limits. The end-to-end test `peer` compares field
+//! ownership with a real Kubernetes.
 
 use super::*;
 use crate::catalog;

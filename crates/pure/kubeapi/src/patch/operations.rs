@@ -1,4 +1,5 @@
-//! JSON patch, with limits: without them a few `copy` operations fill the memory, and a few `move` the stack.
+//! JSON Patch (RFC 6902), with limits. Without the limits, a few `copy` operations could fill the memory, and a few
+//! `move` operations could overflow the stack.
 
 use json_patch::PatchOperation;
 use serde::Deserialize;

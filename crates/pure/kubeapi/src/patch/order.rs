@@ -1,4 +1,5 @@
-//! The order of a list after a strategic merge. It matters: a variable can only refer to earlier ones.
+//! Orders the items of a list after a strategic merge patch. The order matters, because an environment variable can
+//! refer only to earlier variables.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Limits and bad input. The end-to-end test `peer` compares the results with those of Kubernetes.
+//! Tests of patches with bad input and at their limits. The end-to-end test `peer` compares the results of patches with
+//! a real Kubernetes.
 
 use serde_json::json;
 

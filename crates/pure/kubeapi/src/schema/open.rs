@@ -1,4 +1,5 @@
-//! The types of kinds that the table lacks. They describe the metadata, and how server-side apply merges the rest.
+//! Schemas for the kinds that the generated table does not have, such as custom kinds. They describe only the metadata,
+//! and how server-side apply merges the other fields.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Encodings, their limits, and quantities.
+//! Tests of decoding request bodies: the encodings, their limits, and quantities.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Discovery and OpenAPI agree with the catalog.
+//! Tests that the discovery and OpenAPI documents agree with the catalog of kinds.
 
 use serde_json::{Value, json};
 

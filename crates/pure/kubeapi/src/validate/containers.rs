@@ -1,4 +1,4 @@
-//! The rules of a container.
+//! Validates a container in a pod's spec.
 
 use super::field::{Field, unique};
 use super::names;

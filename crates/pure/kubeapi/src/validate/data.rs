@@ -1,4 +1,4 @@
-//! The rules of ConfigMaps, Secrets and storage. No fault repeats a Secret's data.
+//! Validates `ConfigMaps`, Secrets and the storage kinds. No error quotes a Secret's data.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

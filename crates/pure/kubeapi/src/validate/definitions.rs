@@ -1,4 +1,4 @@
-//! The rules of a CustomResourceDefinition.
+//! Validates a `CustomResourceDefinition`.
 
 use super::field::{Field, unique};
 use super::names;

@@ -1,5 +1,5 @@
-//! A field with its path and its earlier value, and the checks that many fields share. A missing field passes all
-//! checks but `required`.
+//! The helper for validating one field: it has the field's path, its old value, and the checks that many fields share.
+//! A missing field passes all checks but `required`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Names, labels, annotations and selectors.
+//! Validates an object's name, labels and annotations, and label selectors.
 
 use super::field::Field;
 use super::names;

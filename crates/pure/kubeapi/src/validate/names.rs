@@ -1,4 +1,4 @@
-//! The forms of names.
+//! Validates the syntax of names, such as DNS labels, label keys and the keys of a `ConfigMap`.
 
 use std::net::IpAddr;
 

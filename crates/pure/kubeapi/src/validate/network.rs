@@ -1,4 +1,4 @@
-//! The rules of Services, Ingresses and network policies.
+//! Validates Services, endpoints, Ingresses and `NetworkPolicies`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The rules of the fields that say where a pod may run.
+//! Validates the fields that say where a pod may run.
 
 use super::field::Field;
 use super::{metadata, names};

@@ -1,4 +1,4 @@
-//! The rules of a pod's spec.
+//! Validates the spec of a pod or of a pod template.
 
 use std::collections::BTreeSet;
 

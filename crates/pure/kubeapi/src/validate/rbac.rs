@@ -1,4 +1,4 @@
-//! The rules of roles and their bindings.
+//! Validates RBAC roles and their bindings.
 
 use super::field::Field;
 use super::names;

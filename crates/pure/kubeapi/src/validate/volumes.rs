@@ -1,4 +1,4 @@
-//! The rules of a pod's volumes.
+//! Validates the volumes in a pod's spec.
 
 use super::field::{Field, unique};
 use super::names;

@@ -1,4 +1,4 @@
-//! The rules of workloads, autoscalers and budgets.
+//! Validates workloads, autoscalers and `PodDisruptionBudgets`.
 
 use super::field::Field;
 use super::{data, metadata, names, pods};

@@ -1,4 +1,4 @@
-//! Services whose image follows a registry.
+//! The policy and state of automatic image updates, by which a service follows newer images in its registry.
 
 use std::time::Duration;
 

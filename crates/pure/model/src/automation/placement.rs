@@ -1,4 +1,4 @@
-//! Rebalancing, affinity and priority.
+//! The labels and state for automatic placement: rebalancing, affinity between services, and priority.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

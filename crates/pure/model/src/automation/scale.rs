@@ -1,4 +1,4 @@
-//! Services whose number of tasks follows their load.
+//! The policy and state of autoscaling, by which a service's number of tasks follows its load.
 
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Tests of the automation labels: wrong values are refused, and the labels of other tools are translated.
+
 use super::images::ImageUpdates;
 use super::other_tools::{tool_of, translate};
 use super::{AutomationRecord, Feature, Policy};

@@ -1,4 +1,5 @@
-//! Tells a dump from the output of a hook that has failed without saying so.
+//! Builds the command of a database dump hook, and checks its output. A hook can fail and still exit with 0, for
+//! example in a pipe, and its output must then not count as a backup.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! The recovery key, the passwords derived from it, and text that must stay out of logs.
+//! The recovery key of a backup target, the repository passwords derived from it, and a string type that keeps
+//! credentials out of logs.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! Decides which snapshots a restore may choose by itself. All others are restored only by their id.
+//! Decides which snapshots count as this swarm's own, so that a restore may choose them automatically. Any other
+//! snapshot is restored only if the user gives its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

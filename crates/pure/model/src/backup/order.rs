@@ -1,4 +1,4 @@
-//! The leader's order to one host about one run.
+//! The order by which the leader tells one host its jobs in a backup or restore run.
 
 use std::collections::BTreeMap;
 

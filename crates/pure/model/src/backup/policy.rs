@@ -1,6 +1,6 @@
 //! Reads the labels that say when and how a volume is backed up, and whether it has a standby.
 //!
-//! Each label may be on the volume or on a service that writes to it. The volume's goes first.
+//! Each label may be on the volume or on a service that writes to it. The label on the volume takes precedence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

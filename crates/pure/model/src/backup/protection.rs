@@ -1,5 +1,7 @@
-//! The part of a volume's policy that stays when its labels go: with a deploy, with its service, or between two runs
-//! of a job. The method of a backup does not stay, because it describes the program that runs.
+//! The stored part of a volume's backup policy, which stays in force when the labels disappear. That happens when a
+//! deploy drops them, when the service is removed, or between two runs of a job.
+//!
+//! The backup method is not stored, because it depends on the program that runs.
 
 use std::time::Duration;
 

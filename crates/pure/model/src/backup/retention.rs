@@ -1,4 +1,4 @@
-//! Retention: the pure decision which snapshots to remove.
+//! The retention policy of backups: decides which snapshots to remove.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Runs: one backup, restore or upkeep of some volumes, from the request to its result.
+//! The record of a *run*: one backup, restore or repository maintenance of some volumes, from the request to its
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 

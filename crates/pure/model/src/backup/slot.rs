@@ -1,4 +1,5 @@
-//! The two targets that a swarm can have. Each gets its own backups, so that neither depends on the other.
+//! Tells the swarm's first backup target from its second. Each target gets its own backups, so that neither depends on
+//! the other.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Targets: the places that hold repositories, one for each volume, in a folder with the volume's name.
+//! Backup targets: the places where backups are stored, such as an S3 bucket or an SFTP server. A target has one
+//! repository for each volume, in a folder with the volume's name.
 
 use std::fmt;
 

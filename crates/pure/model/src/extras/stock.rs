@@ -1,4 +1,5 @@
-//! Compares the template that `docker stack deploy` made from a file with the one that skep makes from the same file.
+//! Compares the task template that `docker stack deploy` made from a file with the template that skep makes from the
+//! same file. If they are alike, running tasks need no restart.
 
 use crate::task::{BindOptions, FileTarget, RestartCondition, RestartPolicy, TaskSpec, VolumeOptions};
 

@@ -1,3 +1,6 @@
+//! Tests of the Compose settings that Docker's services lack: they survive updates through Docker's API, and invalid
+//! values are refused.
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;

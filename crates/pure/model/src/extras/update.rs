@@ -1,5 +1,6 @@
-//! Keeps the settings of Compose files through updates by clients that do not know them, and keeps them from
-//! restarting the tasks of such clients.
+//! Preserves a service's Compose-only settings when a Docker client, which does not know them, updates the service.
+//!
+//! It also keeps these settings from restarting tasks that `docker stack deploy` has made.
 
 use std::mem::take;
 

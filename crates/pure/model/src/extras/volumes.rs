@@ -1,5 +1,5 @@
-//! Names for the anonymous volumes of a Compose service. Compose keeps their data across updates, and a task loses
-//! them when it ends. With a name they stay, and have a home like any other volume.
+//! Gives names to the anonymous volumes of a Compose service. Docker Compose keeps their data across updates, but a
+//! swarm task loses them when it ends. With a name, they last like any other volume.
 
 use crate::path::clean;
 use crate::pod::labels::SHARE;

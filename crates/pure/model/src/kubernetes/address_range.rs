@@ -1,4 +1,4 @@
-//! A range of IPv4 addresses.
+//! A range of IPv4 addresses, as in network policies and Services.
 
 use std::net::Ipv4Addr;
 

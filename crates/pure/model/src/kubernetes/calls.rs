@@ -1,4 +1,4 @@
-//! Calls between pods that pass the proxies, because an object of Istio's kinds asks for it.
+//! The service mesh rules for calls between pods. Such calls pass through the proxies when an Istio object asks for it.
 //!
 //! ```text
 //! pod --> the Service's address, in its host's proxy ==mutual TLS==> proxy of the other pod's host --> pod

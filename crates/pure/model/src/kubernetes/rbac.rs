@@ -1,4 +1,5 @@
-//! Kubernetes' roles and their bindings. Each resource is named like its document.
+//! The compiled form of Kubernetes' RBAC roles and role bindings. Each has the name of the object that it was compiled
+//! from.
 
 use serde::{Deserialize, Serialize};
 

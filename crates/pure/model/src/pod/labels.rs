@@ -1,6 +1,7 @@
-//! The labels that make a service's tasks pods, for clients whose spec has no place for one.
+//! The service labels that add sidecars and init containers to a service's tasks, which makes the tasks pods. They
+//! exist because Docker's service spec has no fields for this.
 //!
-//! They are compiled into the template when the service is written, so tasks and rollbacks never read them.
+//! The labels are compiled into the task template when the service is written, so tasks and rollbacks never read them.
 
 use super::check::MAX_CONTAINERS;
 use super::probes::{self, parse_command};

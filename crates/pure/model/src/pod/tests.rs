@@ -1,3 +1,5 @@
+//! Tests of the labels that define pods: the order of containers, probes, and the refusal of wrong values.
+
 use super::labels::PodLabels;
 use super::*;
 use crate::Labels;

@@ -1,5 +1,6 @@
-//! The hints that a file's name gives about who writes it. They spare users a declaration in the usual cases. A wrong
-//! hint never replaces what a task wrote.
+//! Guesses from a file's name whether it is source code, data such as a database or uploads, or disposable.
+//!
+//! The guesses spare users a declaration in the usual cases. A wrong guess never replaces a file that a task wrote.
 
 use crate::shipped::split;
 

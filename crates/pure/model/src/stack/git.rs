@@ -1,4 +1,4 @@
-//! The branch that a stack follows (ADR 0034).
+//! The settings and state of a stack that is deployed automatically from a git branch (ADR 0034).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,5 +1,6 @@
-//! A *tree*: a file or folder of the project that tasks write to. It is one volume, whichever parts of it are mounted.
-//! Paths in it begin at the volume's root.
+//! A *tree* is a file or folder of the Compose project that tasks write to, such as `./data`.
+//!
+//! Each tree becomes one volume, whichever parts of it are mounted. Paths in a tree are relative to the volume's root.
 
 use std::collections::BTreeSet;
 

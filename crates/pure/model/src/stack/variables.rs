@@ -1,4 +1,5 @@
-//! The variables that a stack has in the swarm (ADR 0051). They win over those of its files.
+//! The variables that the swarm stores for a stack (ADR 0051). They take precedence over the variables in the stack's
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

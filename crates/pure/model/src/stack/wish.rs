@@ -1,4 +1,5 @@
-//! A stack as its files ask for it, before names are resolved and images pinned. It is neither stored nor sent.
+//! A stack as its Compose files describe it, before names are resolved and images are pinned. This form exists only in
+//! memory during a deploy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

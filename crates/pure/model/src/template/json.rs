@@ -1,4 +1,4 @@
-//! The scope of `--format`: a JSON value, and the functions of the docker CLI.
+//! The values and functions for templates in `--format`: a JSON value, and the functions of the docker CLI.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The scope of templates in a service's env, hostname and mounts, and in the payload of secrets and configs that were
+//! The values and functions for templates in a service's env, hostname and mounts, and in secrets and configs that were
 //! created with `--template-driver golang`.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
-//! Recognises the common database servers in a service's spec. Two of them never share their files, and one that finds
-//! no files starts empty without an error. A server that is not recognised gets the rules of any other writer.
+//! Recognises the common database servers in a service's spec.
+//!
+//! Databases need stricter rules: two servers must never share their files, and a server that finds no files starts
+//! empty without an error. A server that is not recognised gets the rules for any other writer.
 
 mod commands;
 mod servers;

@@ -1,4 +1,5 @@
-//! The record of a service's volumes and folders, which the swarm keeps after its tasks are gone (ADR 0027).
+//! The record of the volumes and bind mounts that a service has used. The swarm keeps it after the service's tasks are
+//! gone (ADR 0027).
 
 use std::collections::BTreeMap;
 

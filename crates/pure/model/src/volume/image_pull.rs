@@ -1,4 +1,4 @@
-//! An image that a host pulls before it gets a volume's tasks.
+//! An image that a host pulls in advance, before the tasks of a volume move to it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Finds the mounts of a service whose volumes have a home.
+//! Finds the mounts of a service whose volumes have a *home*, which is the node that the swarm has recorded as holding
+//! the data.
 
 use std::collections::BTreeMap;
 

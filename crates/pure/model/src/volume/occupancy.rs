@@ -1,4 +1,5 @@
-//! Admits the containers of one host to data with a home: what the host knows of homes, and who writes on it now.
+//! Decides whether a container may start on a volume of this host. It uses what the host knows about where each
+//! volume's data is, and which containers write to the volume now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

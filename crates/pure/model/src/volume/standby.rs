@@ -1,4 +1,5 @@
-//! A volume's warm standby: a copy on a second host that is whole at every moment (ADR 0031).
+//! The types for a volume's warm standby: a periodically updated copy on a second host, which is always consistent
+//! (ADR 0031).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Tells whether two services are one server under two names, as after a service was renamed in its file (ADR 0022).
 //!
-//! Different programs may share data, such as an application and its worker. Two of the same are replicas in effect.
+//! Different programs may share data, such as an application and its worker. Two services that run the same program on
+//! the same data are in effect replicas.
 
 use super::database;
 use super::writers::Program;

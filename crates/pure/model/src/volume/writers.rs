@@ -1,7 +1,7 @@
-//! Decides whether a plain container and a task may write to the same data (ADR 0022).
+//! Decides whether a plain container (`docker run`) and a task may write to the same data (ADR 0022).
 //!
-//! A *tool*, such as `tar` or a shell, may. A second *server* may not. [`PlainWriter::clash`] draws that line for the
-//! engine, the agent, `explain` and a deploy.
+//! A *tool*, such as `tar` or a shell, may write beside the task. A second *server* may not. [`PlainWriter::clash`]
+//! makes this distinction for the engine, the agent, `explain` and deploys.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Decides what remains of a drain. It has ended when the node runs no task and is no volume's home, and the
-//! replacements of its tasks run.
+//! Lists what a node's drain still waits for. The drain is complete when the node runs no task and holds no volume's
+//! data, and the replacements of its tasks run.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

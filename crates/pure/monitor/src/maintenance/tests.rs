@@ -1,3 +1,5 @@
+//! Tests of when a drain is complete or stuck, and of the order and preconditions of an upgrade.
+
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
 use skep_model::cluster::Cluster;
 use skep_model::node::{Availability, LEFT_THE_SWARM, Node, NodeDescription, NodeSpec, Reachability, Role};

@@ -1,5 +1,6 @@
-//! Decides which alerts only follow from one that the channels have been told. Such an alert is listed, but not sent.
-//! That a service is down or fails its visitors is always news.
+//! Alert inhibition: finds the alerts that are only a consequence of an alert that was already sent.
+//!
+//! Such an alert is listed, but not sent. An alert that a service is down, or fails its visitors, is always sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

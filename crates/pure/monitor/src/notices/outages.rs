@@ -1,5 +1,5 @@
-//! Groups alerts into outages, so that a dead host and the sites that it takes down cause one message, and one more at
-//! their end.
+//! Groups related alerts into an outage. A dead host and the sites that it takes down then cause one message when the
+//! outage begins, and one message when it ends.
 
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Tests of when alert messages are sent, retried and resolved, also across a change of leader.
+
 use skep_store::{Batch, Store};
 
 use super::*;

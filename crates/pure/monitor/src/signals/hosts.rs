@@ -1,4 +1,4 @@
-//! The rules for a host: the use, saturation and errors of each resource.
+//! The rules that decide when a host is abnormal, by the use, saturation and errors of each of its resources.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The time that tasks take to answer the leader's checks. The page is always the same, so unlike visitors' requests it
-//! is not slow because of a download or a long poll, and a site without visitors has it too.
+//! Detects slow services by the time that their tasks take to answer the leader's site checks.
+//!
+//! A check always requests the same page. So, unlike visitors' requests, it is never slow because of a download or a
+//! long poll, and it also measures a site without visitors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

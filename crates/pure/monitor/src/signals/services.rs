@@ -1,4 +1,5 @@
-//! The rules for a service: its symptoms against its own past, and what the kernel refuses its tasks.
+//! The rules that decide when a service is abnormal. They compare its errors and response times with its own past, and
+//! look for limits that the kernel enforces on its tasks.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Judges a share of bad events, such as failed requests, against its own past.
+//! Decides whether a rate of bad events, such as failed requests, is abnormal compared with its own past.
 //!
-//! A long window finds a low share, also on a quiet site. Each third of it must be bad, so that one incident is no
-//! signal. A short window ends the signal soon after its cause.
+//! A long time window detects a low rate, even on a quiet site. Each third of that window must be bad, so that a single
+//! incident raises no signal. A short window ends the signal soon after its cause has gone.
 
 use std::ops::Range;
 use std::time::Duration;

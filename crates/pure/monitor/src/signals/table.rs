@@ -1,4 +1,5 @@
-//! The table of all signals. Within one subject, a deeper cause comes first. The manual has the same rows.
+//! The table of all signals, which are the measurements that can be abnormal. For each subject, a deeper cause is
+//! listed before its symptoms. The manual has the same rows.
 
 /// The subject of the signals that belong to no single host.
 pub const SWARM: &str = "swarm";

@@ -1,4 +1,4 @@
-//! The rule for tokens that expire.
+//! Raises a signal when an API token is about to expire, or has recently expired.
 
 use std::time::Duration;
 

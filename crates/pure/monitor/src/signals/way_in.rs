@@ -1,5 +1,5 @@
-//! Plans and judges the leader's tests of the way in: the DNS records of domains, the proxy's ports, and the paths
-//! between hosts.
+//! Plans and judges the leader's tests of whether visitors can reach the swarm: the DNS records of domains, the proxy's
+//! ports, and the paths between hosts.
 //!
 //! A CDN, a balancer or a private name can make any of these tests fail while visitors are served. So a failed test is
 //! a signal only where something shows that it should pass, such as an earlier success.

@@ -1,4 +1,4 @@
-//! The routes of a service as rows, and whether a domain leads to the swarm.
+//! Lists the routes of a service, and checks whether a domain's DNS records point to the swarm.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,3 +1,5 @@
+//! Tests of how stacks are described: their state in lists, the exit codes of a deploy, and their history.
+
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
 use skep_model::access::{Role, Token};
 use skep_model::cluster::Cluster;

@@ -1,5 +1,7 @@
-//! Records crashes. The first of a loop gets an entry with its last lines; the rest are counted, so that a loop of
-//! days fits into the timeline.
+//! Records the crashes of tasks in the timeline.
+//!
+//! The first crash of a crash loop gets an entry with the task's last log lines. Later crashes are only counted, so
+//! that a loop of several days fits into the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

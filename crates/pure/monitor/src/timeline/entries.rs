@@ -1,4 +1,4 @@
-//! Turns changes of the state, lines of the audit log, builds and alerts into entries.
+//! Turns changes of the state, lines of the audit log, builds and alerts into timeline entries.
 
 use skep_model::alerts::Problems;
 use skep_model::backup::{BackupRun, JobResult, SWARM_STATE, Work};

@@ -1,4 +1,4 @@
-//! Selects the entries that a reader has asked for and may see.
+//! Selects the timeline entries that a user has asked for and is allowed to see.
 
 use std::collections::BTreeMap;
 

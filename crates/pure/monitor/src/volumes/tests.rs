@@ -1,3 +1,5 @@
+//! Tests of the status rows of volumes: why a task waits for its volume, and the progress of a move.
+
 mod backups;
 mod two_copies;
 

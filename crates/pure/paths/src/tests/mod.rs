@@ -1,4 +1,4 @@
-//! The choice of paths in a simulated internet.
+//! Tests of how hosts choose their paths to each other, in a simulated internet with NAT.
 
 mod internet;
 

@@ -1,4 +1,4 @@
-//! What the setup concludes from its trials.
+//! Tests of what the setup concludes from its checks of ports and DNS.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Decides which data goes back to dockerd.
+//! Decides which volumes are copied back to dockerd when a takeover is undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

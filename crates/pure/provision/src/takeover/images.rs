@@ -1,4 +1,5 @@
-//! Chooses the images that move, and refuses a takeover after which a container would have none.
+//! Chooses the images that a takeover copies from Docker to skep. It refuses the takeover if a container would be left
+//! without its image.
 
 use serde_json::{Value, json};
 use skep_model::reference::Reference;

@@ -1,4 +1,5 @@
-//! Goes on without a host that has died during a takeover. No service starts without the data that it has.
+//! Lets a takeover continue without a host that has died during it. A service whose data is on that host gets a
+//! constraint that keeps it from starting empty elsewhere.
 
 use std::collections::BTreeSet;
 

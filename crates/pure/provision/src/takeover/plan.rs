@@ -1,4 +1,5 @@
-//! Puts the plan together, and has its parts that concern neither volumes, images nor services.
+//! Assembles the plan of a takeover. The sibling modules plan volumes, images and services, and this module plans the
+//! rest.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Each service's spec for skep, and for the way back. A spec changes only where its data or its ports need that.
+//! Prepares each Docker service's spec for skep, and for a return to Docker. A spec is changed only where its data or
+//! its ports require that.
 
 use std::collections::BTreeSet;
 

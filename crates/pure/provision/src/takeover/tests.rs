@@ -1,4 +1,4 @@
-//! Plans for swarms that the end-to-end tests do not build.
+//! Tests of takeover plans for the kinds of swarms that the end-to-end tests do not build.
 
 use serde_json::{Value, json};
 

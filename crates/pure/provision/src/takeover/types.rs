@@ -1,4 +1,5 @@
-//! The survey, the plan and the record of a takeover. A `Value` is an object of Docker's API.
+//! The data types of a takeover: the survey of the Docker Swarm, the plan, and the record of progress. A `Value` here
+//! is a JSON object of Docker's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Chooses the copies of each volume. Docker leaves one on every host where a task once ran.
+//! Chooses which copies of each volume a takeover keeps. Docker leaves a copy on every host where a task has ever run.
 //!
-//! Only a running container proves that a copy is current. Without one all copies go to skep, where a task waits until
-//! the owner has chosen.
+//! Only a running container proves that a copy is current. If no container runs, all copies go to skep, and the task
+//! waits until the user has chosen a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

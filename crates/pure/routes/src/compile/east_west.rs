@@ -1,4 +1,5 @@
-//! Compiles the labels `skep.east-west.*` to the two halves of a call between services.
+//! Compiles the labels `skep.east-west.*`, which send calls between services through the proxies. Such a call passes
+//! two proxies, and each gets its part of the configuration:
 //!
 //! ```text
 //! caller --> virtual address, in the proxy of its host ==mutual TLS==> proxy of the task's host --> task

@@ -1,4 +1,5 @@
-//! Compiles the settings and the labels of all services. A problem disables only what depends on it.
+//! The compiler: turns the proxy's settings and the labels of all services into its configuration. A mistake disables
+//! only the routes that depend on it.
 
 mod east_west;
 mod filters;

@@ -1,4 +1,5 @@
-//! Dialects, problems, certificates and limits. The end-to-end table compares everything else with Traefik.
+//! Tests of the compiler: dialects, reported problems, certificates and limits. An end-to-end test compares all other
+//! behaviour with Traefik.
 
 use std::time::Duration;
 

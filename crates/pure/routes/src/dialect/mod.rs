@@ -1,4 +1,5 @@
-//! Other ways to ask for a route. Each is translated to the labels of Traefik v3.
+//! Dialects: the other ways to ask for a route, such as `skep.http`, Traefik v1's labels and nginx-proxy's variables.
+//! Each dialect is translated to the labels of Traefik v3.
 
 mod multiports;
 mod site;

@@ -1,5 +1,5 @@
-//! A site is the common form of all dialects: one rule, served by HTTP, HTTPS or both. It writes itself as Traefik's
-//! labels.
+//! `Site`, the intermediate form of all dialects: one routing rule, served by HTTP, HTTPS or both. A site is then
+//! written out as Traefik's labels.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 

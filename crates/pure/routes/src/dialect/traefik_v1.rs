@@ -1,4 +1,5 @@
-//! Traefik v1: `traefik.frontend.*` and `traefik.port`, also in segments such as `traefik.admin.port`.
+//! Translates the labels of Traefik v1: `traefik.frontend.*` and `traefik.port`, also with a segment name, as in
+//! `traefik.admin.port`.
 
 use skep_model::proxy::RoutedService;
 

@@ -1,4 +1,5 @@
-//! The environment variables of nginx-proxy (`VIRTUAL_HOST`) and dockercloud/haproxy (`SERVICE_PORTS`).
+//! Translates the environment variables of nginx-proxy (`VIRTUAL_HOST`) and dockercloud/haproxy (`SERVICE_PORTS`) to
+//! routes.
 
 use skep_model::Labels;
 use skep_model::proxy::RoutedService;

@@ -1,5 +1,5 @@
-//! Rate limits, and the source (a client or a header's value) by which limits group requests. Each host counts for
-//! itself.
+//! The rate-limiting middlewares, and how they group requests: by client address or by a header's value. Each host
+//! counts separately.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

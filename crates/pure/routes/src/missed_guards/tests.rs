@@ -1,3 +1,5 @@
+//! Tests of finding a password or allow-list that leaves part of a site open.
+
 use super::*;
 
 const LOGIN: &str = "m.login.basicauth.users=staff:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";

@@ -1,4 +1,4 @@
-//! Changes to secrets and configs.
+//! Applies the changes that create, relabel and remove secrets and configs.
 
 use std::sync::Arc;
 

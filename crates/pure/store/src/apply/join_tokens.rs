@@ -1,5 +1,5 @@
-//! Limited join tokens. Their uses are counted here, in the log's order, so that two managers cannot admit two hosts
-//! for one use.
+//! Applies changes to join tokens with a limited number of uses. The uses are counted here, in the order of the log, so
+//! that two managers cannot both spend the last use.
 
 use skep_model::JoinTokenId;
 use skep_model::cluster::LimitedToken;

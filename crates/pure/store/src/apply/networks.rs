@@ -1,4 +1,4 @@
-//! Changes to networks. Removing one is refused while something uses it.
+//! Applies changes to networks. The removal of a network is refused while something uses it.
 
 use std::sync::Arc;
 

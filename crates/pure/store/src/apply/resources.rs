@@ -1,4 +1,5 @@
-//! Changes to resources, and the conversion that turns the old forms into resources.
+//! Applies changes to resources, which are skep's own kinds of objects. It also converts the storage forms of state
+//! format 1 into resources.
 
 use std::sync::Arc;
 

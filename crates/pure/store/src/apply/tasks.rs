@@ -1,4 +1,4 @@
-//! Changes to tasks: creation from the service's template, allocation, assignment, reports, removal.
+//! Applies changes to tasks: creation from the service's template, allocation, assignment, status reports and removal.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Finds the format that a value needs, with a serializer that writes nothing and looks at the names of fields and enum
-//! values.
+//! Finds the oldest state format that can hold a value. It uses a serializer that writes nothing, and only looks at the
+//! names of fields and enum variants.
 
 use std::fmt;
 use std::sync::LazyLock;

@@ -1,7 +1,8 @@
-//! Finds the names and shapes of all fields and values that a type is written with, by deserializing generated values.
+//! Discovers the serde schema of a type, with the names and shapes of all its fields and variants, by deserializing
+//! generated values.
 //!
-//! Every run makes one value. An enum gets the same variant until nothing new is found below it, then the next, and at
-//! last any. The runs end when they find nothing new.
+//! Each run generates one value. An enum keeps the same variant until nothing new is found below it, and then moves to
+//! its next variant. After the last variant it may take any. The runs end when they find nothing new.
 
 use std::collections::{BTreeMap, BTreeSet};
 

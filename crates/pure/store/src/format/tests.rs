@@ -1,3 +1,6 @@
+//! Tests of state formats: every stored field names its format, and nothing new is written before every host can read
+//! it.
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;

@@ -1,3 +1,5 @@
+//! Tests that our MessagePack decoder reads what `rmp_serde` writes, and handles damaged input.
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

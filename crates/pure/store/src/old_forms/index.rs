@@ -1,5 +1,7 @@
-//! Derives resources from their old forms. The result depends on the stored objects alone, not on the order in which
-//! they came, so that a manager that starts from a snapshot derives the same as one that followed the log.
+//! Derives resources from their old forms in state format 1.
+//!
+//! The result depends only on the stored objects and not on their order, so a manager that starts from a snapshot gets
+//! the same result as a manager that followed the log.
 
 use std::sync::Arc;
 

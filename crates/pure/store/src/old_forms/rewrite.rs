@@ -1,4 +1,5 @@
-//! Rewrites a batch so that older managers can apply it.
+//! Rewrites the changes to resources in a batch into the forms of state format 1, so that older managers can apply the
+//! batch.
 
 use skep_model::cluster::ClusterSpec;
 use skep_model::proxy::{ProxySettings, SETTING_PREFIX};

@@ -1,4 +1,4 @@
-//! The old forms below are spelt out as the released programs write them.
+//! Tests of compatibility with state format 1. The test data is spelt out exactly as the released versions write it.
 
 use proptest::prelude::*;
 use skep_model::access::{Account, EndedSession, Role, SessionKey, Token};

@@ -1,4 +1,5 @@
-//! Random changes, most of them invalid: `apply` never panics, states only rise, and the indexes equal a recount.
+//! Property tests with random changes, most of them invalid: `apply` never panics, task states only advance, and the
+//! indexes match the tables.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Owners of resources, and the rules that state format 2 brings.
+//! Tests of the owners of resources, and of the rules that begin with state format 2.
 
 use skep_model::access::EndedSession;
 use skep_model::resource::{Owner, Resource, ResourceKey};

@@ -1,5 +1,7 @@
-//! Tells data from shipped files in the paths that tasks may write to. Data comes in once, and then belongs to the
-//! swarm. All paths here are absolute.
+//! Sorts the files in a writable bind mount into data and shipped files.
+//!
+//! Every deploy sends the shipped files, but data is imported only once, and then belongs to the swarm. All paths here
+//! are absolute.
 
 use std::collections::BTreeSet;
 

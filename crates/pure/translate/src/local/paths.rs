@@ -1,4 +1,5 @@
-//! Finds the project's paths that services mount, and the volume and subpath of each that tasks may write to.
+//! Finds the project's paths that services mount. For each writable path it chooses a volume, and a subpath in that
+//! volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Describes each writable tree for the deploy, which compares it with its volume.
+//! Describes the files in each writable folder of the project, so that the deploy can compare them with the files in
+//! the folder's volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 

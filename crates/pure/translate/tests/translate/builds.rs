@@ -1,4 +1,4 @@
-//! Images: builds, their results, and pulling.
+//! Tests of translating images: builds, their order, and pull policies.
 
 use skep_model::stack::wish::{Built, Pull};
 use skep_translate::Context;

@@ -1,4 +1,5 @@
-//! Bundles: what they hold, their limits, confinement, and the editing of a revision.
+//! Tests of bundles, which carry a project's files to a manager: their content, their limits, that no other file is
+//! read, and editing a revision.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Writable paths of the project: one volume for a tree, and its data apart from its shipped files.
+//! Tests of writable bind mounts: a folder becomes one volume, and its data is told apart from the files that every
+//! deploy ships.
 
 use skep_model::stack::tree::TreeWish;
 

@@ -1,4 +1,5 @@
-//! Asks the door whether it admits a wish. The example `corpus` uses it, too.
+//! A test helper that asks admission whether a new swarm would accept a translated stack. The example `corpus` uses it,
+//! too.
 
 use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, admit};
 use skep_model::cluster::Cluster;

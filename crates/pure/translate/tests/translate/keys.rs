@@ -1,4 +1,4 @@
-//! No key is dropped: each key of the loader's schema changes the stack, is refused, or causes a warning.
+//! Tests that no Compose key is silently dropped: each key changes the stack, is refused, or causes a warning.
 
 use std::fmt::Write as _;
 

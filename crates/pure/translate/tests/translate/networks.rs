@@ -1,4 +1,4 @@
-//! Networks, aliases and published ports.
+//! Tests of translating networks, aliases and published ports.
 
 use skep_model::service::PublishMode;
 

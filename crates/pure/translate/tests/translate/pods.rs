@@ -1,4 +1,4 @@
-//! The keys that put several containers into one task, and `volumes_from`.
+//! Tests of the Compose keys that put several containers into one task, and of `volumes_from`.
 
 use skep_model::lifecycle::{ContainerRole, Lifecycle, WaitUntil};
 use skep_model::stack::Condition;

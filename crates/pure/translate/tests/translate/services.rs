@@ -1,4 +1,4 @@
-//! Names, templates, restarts, dependencies, updates, limits and secrets.
+//! Tests of translating services: names, templates, restarts, dependencies, updates, limits and secrets.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A stack file gives the services that the stock CLI makes of it, so its stack is taken over without a restart.
+//! Tests that a stack file gives the same services as with `docker stack deploy`, so that skep can take over such a
+//! stack without a restart.
 
 use serde_json::Value;
 use skep_model::extras::keep_equivalent_template;

@@ -1,4 +1,5 @@
-//! Mounts: shipped files, seeded volumes, and the homes of volumes and of folders of the host.
+//! Tests of translating mounts: shipped files, volumes that are filled from the project, and keeping tasks on the node
+//! with their data.
 
 use skep_compose::Kind;
 use skep_model::shipped::{Entry, FileTree};

@@ -1,4 +1,5 @@
-//! Parses and verifies certificates from elsewhere: users' roots, and chains that nodes receive.
+//! Parses and verifies certificates that come from outside: root certificates that users supply, and the chains that
+//! nodes receive.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,5 +1,7 @@
-//! Certificate files of a member, with swarmkit's file names. Each is written to a temporary file and renamed, so that
-//! a crash leaves either the old or the new one. While managers are to be locked, private keys are sealed (`lock.rs`).
+//! The certificate files of a node, with swarmkit's file names.
+//!
+//! Each file is written under a temporary name and then renamed, so that a crash leaves either the old or the new file.
+//! With autolock on, private keys are encrypted (`lock.rs`).
 
 use std::fs;
 use std::path::{Path, PathBuf};

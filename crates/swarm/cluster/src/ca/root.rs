@@ -1,4 +1,4 @@
-//! The root key, and signing with it.
+//! The swarm's root key, and the signing of node certificates with it.
 
 use std::time::Duration;
 

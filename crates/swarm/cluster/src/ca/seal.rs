@@ -1,5 +1,7 @@
-//! Sealing with a secret: AES-256-GCM with a key that is derived by HKDF-SHA256 for each purpose and salt, so that no
-//! nonce is used twice. Data that was sealed for one purpose does not open for another.
+//! Authenticated encryption (sealing) with a secret.
+//!
+//! It uses AES-256-GCM, with a key that HKDF-SHA256 derives for each purpose and salt, so that no nonce is used twice.
+//! Data that was sealed for one purpose cannot be opened for another.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};

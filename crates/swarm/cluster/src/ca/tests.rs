@@ -1,3 +1,5 @@
+//! Tests of join tokens, certificate signing, certificate files and autolock.
+
 use std::time::Duration;
 
 use rustls_pki_types::CertificateDer;

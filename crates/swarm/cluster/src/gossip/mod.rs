@@ -1,4 +1,5 @@
-//! Gossip: members tell one another whom they reach, by SWIM over UDP, sealed with a key that only members have.
+//! The gossip protocol, by which nodes tell each other which nodes they can reach. It is SWIM over UDP, encrypted with
+//! a key that only the swarm's members have.
 //!
 //! It gives the leader a second opinion on who is alive, and nothing else: members, their addresses and their tasks are
 //! in the log. `control::dispatch::Liveness` decides what follows from the opinion (ADR 0009). Where gossip cannot run

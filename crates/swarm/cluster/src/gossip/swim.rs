@@ -1,4 +1,4 @@
-//! The SWIM protocol: foca, with timers and an encoding.
+//! The SWIM failure detector. It wraps the crate foca, and adds timers and the encoding of messages.
 //!
 //! It is tuned to suspect early, not to be certain: the leader learns of a suspicion at once and has other evidence. A
 //! healthy member refutes a suspicion within a period.

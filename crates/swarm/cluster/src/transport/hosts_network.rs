@@ -1,5 +1,8 @@
-//! Sockets on the hosts' network (ADR 0039). It has a namespace of its own, so its addresses collide with none of the
-//! host's, no firewall is in the way, and peers reach nothing there but port 7946.
+//! Opens sockets on the hosts' network, a hidden overlay that carries cluster traffic when `network.anywhere` is on
+//! (ADR 0039).
+//!
+//! That network has its own namespace. So its addresses cannot collide with the host's, no firewall is in the way, and
+//! peers reach nothing there but port 7946.
 
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};

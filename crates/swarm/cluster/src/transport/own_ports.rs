@@ -1,4 +1,4 @@
-//! Connections of a member to its own ports.
+//! When a node dials its own advertised address, this module sends the connection to the local listener instead.
 //!
 //! A manager's agent dials its own manager like any other, at the advertised address. Behind NAT that address is a
 //! router's, and many routers do not send a host's packets back to it. Such connections go to the listener directly.

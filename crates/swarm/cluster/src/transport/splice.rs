@@ -1,5 +1,5 @@
-//! Carries a byte stream in the envelopes of a call. An empty envelope closes its direction, so that half a connection
-//! can be closed.
+//! Tunnels a byte stream through a streaming RPC. An empty message closes one direction, so that a connection can be
+//! half closed.
 
 use std::fmt::{Display, Formatter};
 

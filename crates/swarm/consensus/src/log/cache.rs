@@ -1,5 +1,5 @@
-//! Cache of the newest entries: all that are not on disk yet, and some more, because an entry is applied and replicated
-//! soon after it is written.
+//! An in-memory cache of the newest Raft log entries. It has all entries that are not on disk yet, and some older
+//! entries, because an entry is applied and replicated soon after it is written.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The file `raft.db`: its tables, sealing, and errors of opening it. Synchronous: callers choose the thread.
+//! Reads and writes `raft.db`, the file with the Raft log: its tables, the encryption of its records, and errors on
+//! opening it. All calls block, so callers choose the thread.
 
 use std::io;
 use std::ops::{Bound, Range};

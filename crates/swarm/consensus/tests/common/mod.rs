@@ -1,4 +1,4 @@
-//! Managers in one process, over a network with links that can be cut.
+//! The test fixture: several managers in one process, on a network whose links can be cut.
 #![allow(dead_code, reason = "each test binary uses a part")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

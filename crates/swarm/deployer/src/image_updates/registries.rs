@@ -1,4 +1,4 @@
-//! Asks a registry which image a service could have.
+//! Asks a registry whether it has a newer image for a service.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

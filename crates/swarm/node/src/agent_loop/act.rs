@@ -1,4 +1,5 @@
-//! Carries out one effect of a task, and sends its results to the worker loop.
+//! Carries out one action that a task's state machine asks for, such as starting its container, and sends the result to
+//! the worker loop.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

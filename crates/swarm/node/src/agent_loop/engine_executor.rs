@@ -1,4 +1,4 @@
-//! [`Executor`] of the daemon: containers of this host's engine, and the kernel state of its `net`.
+//! The real [`Executor`]: runs tasks as containers of this host's engine, and configures their networks through `net`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

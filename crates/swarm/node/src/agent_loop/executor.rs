@@ -1,5 +1,5 @@
-//! Interface to the host for the effects that `agent` decides on. One implementation uses this host's engine and `net`;
-//! the other, for tests, completes at once.
+//! `Executor`, the trait through which the agent acts on its host. One implementation uses this host's engine and
+//! `net`. The other is for tests, and completes every action at once.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

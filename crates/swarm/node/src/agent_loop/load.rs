@@ -1,4 +1,6 @@
-//! Measures the services that have a meter, and passes on the proxy's calls to wake one. Without a meter it has no
+//! Measures the load of the services that the leader asks about, for autoscaling.
+//!
+//! It also forwards the proxy's requests to wake a service that is scaled to zero. While nothing is measured, it has no
 //! timer and no socket.
 
 use std::future::pending;

@@ -1,5 +1,5 @@
-//! Answers log subscriptions: reads the logs of the requested tasks and streams them to the manager, because nobody can
-//! connect to a worker.
+//! Sends the logs of tasks to a manager that has subscribed to them. The node opens the stream itself, because nobody
+//! can connect to a worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The agent: the session to the leader, the assigned tasks, and this host's data plane.
+//! The agent's I/O loops, which run on every node: they keep the session with the leader, run the assigned tasks, and
+//! configure this host's networks.
 //!
 //! ```text
 //! session --assignments--> worker: agent::Worker --effects--> executor (engine) --events--+

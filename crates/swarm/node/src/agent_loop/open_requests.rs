@@ -1,5 +1,5 @@
-//! Waits until a container has answered the requests that it has, as its [`Drain`] says. The kernel's sockets tell
-//! that, so it works for any program and protocol.
+//! Connection draining: waits until a container has answered its open requests, within the limits of its [`Drain`]. It
+//! watches the kernel's sockets, so it works for any program and protocol.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

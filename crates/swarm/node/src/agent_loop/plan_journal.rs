@@ -1,8 +1,9 @@
-//! A write-ahead journal of the assignments that the kernel's networks follow.
+//! A write-ahead journal of the assignments from which this host's networks were last configured.
 //!
-//! The assignments on disk are up to two seconds older than the kernel's state, and much older if the disk is full. A
-//! restarted daemon that applied them would remove the networks of running containers, and balance to ended tasks. It
-//! applies those of the journal, which is in the exec root and so ends with the kernel's state.
+//! The assignments saved on disk are up to two seconds older than the kernel's state, and much older if the disk is
+//! full. A restarted daemon that applied them would remove the networks of running containers, and send traffic to
+//! ended tasks. So the daemon applies the journal's assignments instead. The journal is in the exec root, so a reboot
+//! clears it together with the kernel's state.
 //!
 //! The file is a sequence of MessagePack [`Entry`] values. All functions block.
 

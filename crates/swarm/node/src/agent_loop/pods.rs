@@ -1,4 +1,5 @@
-//! Carries out the effects that only pods have: their namespaces, facts, hooks and probes.
+//! Carries out the actions that only pods need: sharing namespaces, reporting the containers' states, and running hooks
+//! and probes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Connections of managers to the API of this host's containers. This node opens them, because nobody can connect to a
-//! worker. They outlive the session on which they were requested and, where this node can call the requesting manager,
-//! also the leader.
+//! Reverse connections, by which a manager reaches the API of this host's containers. This node opens them, because
+//! nobody can connect to a worker.
+//!
+//! Such a connection outlives the session on which it was requested. If this node can call the requesting manager
+//! directly, the connection also survives a change of leader.
 
 use std::sync::Arc;
 use std::time::Duration;

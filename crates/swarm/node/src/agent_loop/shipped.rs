@@ -1,4 +1,5 @@
-//! Finds the archives of a task's shipped files, in the assigned configs and among this host's images.
+//! Finds the archives with the project files that a deploy has shipped for a task. An archive is in an assigned config,
+//! or in an image on this host.
 
 use skep_engine::container::ShippedFiles;
 use skep_image::ImageStore;

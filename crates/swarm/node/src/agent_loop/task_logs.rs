@@ -1,4 +1,5 @@
-//! The log of a task. That of a pod has the lines of all its containers, each with the container's name as a detail.
+//! Reads the log of a task. For a pod it merges the lines of all containers, and marks each line with its container's
+//! name.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Keeps containers off volumes that they may not use: a task off a copy that is not its data, and new writers off a
-//! volume whose last round is being copied.
+//! Checks a container's volumes before it starts. A task must not start on a copy that is not the volume's current
+//! data, and no new writer may start while a volume is sealed, as during the last copy round of a move.
 //!
-//! Both read the newest assignments themselves, from a leader or from the disk. No other loop has to see them first.
+//! Both checks read the newest assignments themselves, from a leader or from the disk, so they do not depend on another
+//! loop having seen these assignments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Keeps a line to every manager, so that a path is ready when UDP fails.
+//! Keeps a TLS connection (a line) open to every manager, so that the tunnel has a fallback path when UDP fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A line: one TLS connection between a host and a manager, which carries sealed datagrams in both directions.
+//! A *line*: a TLS connection between a host and a manager. It carries the tunnel's encrypted datagrams in both
+//! directions where UDP is blocked.
 
 use std::io;
 use std::net::Ipv4Addr;

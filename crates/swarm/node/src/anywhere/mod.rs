@@ -1,5 +1,7 @@
-//! The daemon's part of hosts anywhere (ADR 0039): it serves port 7946 on the hosts' network, and keeps the TLS
-//! connections that carry the tunnel's datagrams where UDP does not pass. Nothing here runs while the setting is off.
+//! The daemon's part of the setting `network.anywhere`, which lets hosts behind NAT join a swarm (ADR 0039).
+//!
+//! It serves port 7946 on the hidden overlay between hosts, and keeps the TLS connections that carry the tunnel's
+//! datagrams where UDP is blocked. Nothing here runs while the setting is off.
 
 mod dial;
 mod line;

@@ -1,4 +1,5 @@
-//! A manager's side of lines. A node has at most one, and only while it is a member.
+//! Accepts, on a manager, the TLS connections (lines) that carry the tunnel's datagrams. A node has at most one such
+//! connection, and only while it is a member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! Runs a task's commands before and after a backup: once in a run, however many of its volumes the run has.
+//! Runs a task's commands before and after a backup. Each command runs only once per backup run, even if the run
+//! includes several volumes of the task.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! Loads a dump into the database that the leader has started for it, and takes that database's files (ADR 0043).
+//! Restores a database dump: loads it into a temporary database that the leader has started, and then takes that
+//! database's files as the restored data (ADR 0043).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

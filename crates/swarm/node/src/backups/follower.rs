@@ -1,7 +1,8 @@
-//! The loop that follows the leader's orders about runs: takes the steps of `agent::backups`, and publishes the states.
+//! The loop that carries out the leader's backup and restore orders on this host. It takes the steps that
+//! `agent::backups` decides on, and publishes the states of the jobs.
 //!
-//! Tasks are frozen while the leader waits for a state, so the loop waits for nothing but its inputs. Each job and each
-//! freeze is a task of its own.
+//! Containers stay frozen while the leader waits for a job's state, so the loop must never block on work. Each job and
+//! each freeze runs in its own async task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Saves the images that only the nodes have, with each backup of the swarm's state, and loads them again (ADR 0043).
+//! Backs up the images that are in no registry, with each backup of the swarm's state, and loads them again in a
+//! restore (ADR 0043).
 //!
-//! Each image is one snapshot, which every later state names for as long as a service uses the image.
+//! Each image is saved once, as one snapshot. Every later backup of the state refers to that snapshot for as long as a
+//! service uses the image.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Runs a job. Those that write to the target are here: their checks on this host, and their child processes.
+//! Runs one backup job on this host. The jobs that write to the backup target are implemented here, with their checks
+//! and their child processes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

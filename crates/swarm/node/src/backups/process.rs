@@ -1,7 +1,9 @@
-//! Runs the child processes of one job: waits for a turn, passes events and signals on, and repeats a locked attempt.
+//! Runs the child processes of one backup job. It waits for a turn, because only a few jobs may run at once, passes
+//! events and signals on, and retries if the repository is locked.
 //!
-//! A paused backup gives its turn up while it waits for the run's moment, and captures without one. So no job of a run
-//! waits for a turn that another holds at the barrier, and no task stays frozen for the sake of a queue.
+//! A backup that freezes its containers gives its turn up while it waits for the run's other jobs, and needs no turn
+//! during the freeze. So no job waits for a turn that a waiting job holds, and no container stays frozen because of a
+//! queue.
 
 use std::sync::Arc;
 use std::time::Duration;

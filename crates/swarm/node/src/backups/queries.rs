@@ -1,4 +1,5 @@
-//! Short jobs for a user who waits: tries a target, lists its snapshots and files, and fetches a file from it.
+//! Short requests to a backup target, for which a user waits: testing the target, listing its snapshots and files, and
+//! fetching one file.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! A backup job on this host, with the steps that all kinds share.
+//! The context of one backup or restore job on this host, with the steps that all kinds of jobs share.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

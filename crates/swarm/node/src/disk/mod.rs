@@ -1,7 +1,8 @@
-//! Keeps this host's disk from filling up, and reports when it is nearly full all the same.
+//! Disk space management: frees space before this host's disk fills up, and reports to the leader if the disk is nearly
+//! full anyway.
 //!
-//! `model::disk` has the marks, and the image store chooses the images. This module measures (`pace` says when), finds
-//! out which images are needed (`demand`), and removes (`clean`).
+//! `model::disk` has the thresholds, and the image store chooses which images go. This module measures the disk (`pace`
+//! says when), finds out which images are needed (`demand`), and removes the others (`clean`).
 
 mod clean;
 mod demand;

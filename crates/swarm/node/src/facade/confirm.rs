@@ -1,4 +1,5 @@
-//! The leader confirms how far the log goes, and that the hosts route as it says.
+//! Two confirmations that only the leader can give: a log index that covers every acknowledged write, and that all
+//! hosts route traffic by the state at such an index.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The dashboard's side of the proxy: its requests, its address, and certificates.
+//! Connects the dashboard to the proxy: the socket for forwarded requests, the dashboard's URL, and the authority for
+//! its certificates.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
-//! The only way for a user's write into the swarm's state. [`skep_access::admit`] decides; this module supplies the
-//! facts, proposes the batch and writes the audit log.
+//! The single path by which a user's write reaches the swarm's state.
+//!
+//! [`skep_access::admit`] decides whether the write is allowed. This module supplies the facts for that decision,
+//! commits the batch and writes the audit log.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Images as the swarm sees them.
+//! Image operations that involve the whole swarm, such as resolving a tag to a digest and listing the images that a
+//! prune must keep.
 
 use skep_boxed::boxed;
 use skep_image::{Distribution, ImageError, ImageId, LookedUp, RegistryAuth};

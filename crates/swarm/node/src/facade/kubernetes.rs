@@ -1,4 +1,4 @@
-//! The certificate and the views with which a manager serves the Kubernetes API.
+//! Supplies what a manager needs to serve the Kubernetes API: a TLS certificate, and every new state of the store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

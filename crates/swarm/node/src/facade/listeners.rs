@@ -1,4 +1,4 @@
-//! Reads the ports that a container listens on, from outside.
+//! Reads the ports that a container listens on, from the host and without running anything in the container.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! `skep proxy …`.
+//! The node's operations behind the `skep proxy …` commands, such as the proxy's status and its routes.
 
 use skep_cluster::Result;
 use skep_control::certificates;

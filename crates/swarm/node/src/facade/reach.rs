@@ -1,4 +1,4 @@
-//! Containers of tasks on other nodes: finds the node, and connects to the API of its containers.
+//! Reaches a task's container on another node: finds the node, and opens a connection to that node's container API.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Writes of the daemon's owner, one call each, for this crate's tests.
+//! Test helpers that make common writes, such as creating a service, in one call and with full rights.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Asks a volume's home what tasks have written, before a deploy changes the volume's files or its use.
+//! Asks the node that holds a volume which files tasks have written there. A deploy needs the answer before it changes
+//! the volume's files or its use.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `docker swarm …`.
+//! The node's operations behind the `docker swarm …` commands, such as init, join and unlock.
 
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;

@@ -1,4 +1,4 @@
-//! `docker service ps`, `/tasks`.
+//! Lists and inspects tasks, for `docker service ps` and the route `/tasks`.
 
 use skep_cluster::Result;
 use skep_model::task::Task;

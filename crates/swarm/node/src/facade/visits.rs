@@ -1,4 +1,4 @@
-//! Supplies the facts by which the leader judges whether visitors are served.
+//! The node's part in the site checks: sends the leader's test requests, and answers its questions about this host.
 
 use std::net::Ipv4Addr;
 

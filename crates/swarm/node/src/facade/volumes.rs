@@ -1,4 +1,4 @@
-//! Reads the homes of volumes.
+//! Reads the state that says which node holds each volume. The read fails while hosts are too old to record this.
 
 use skep_cluster::Result;
 use skep_store::View;

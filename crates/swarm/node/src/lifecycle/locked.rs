@@ -1,5 +1,5 @@
-//! A locked manager, from the start of its daemon to `docker swarm unlock`. It takes no part in the swarm, and its host
-//! keeps running its last assignments.
+//! A manager that waits for `docker swarm unlock` after its daemon has started. It takes no part in the swarm, and its
+//! host keeps running the tasks that were last assigned to it.
 
 use std::sync::Arc;
 use std::time::Duration;

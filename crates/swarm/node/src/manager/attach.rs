@@ -1,5 +1,5 @@
-//! Attachments of containers that are not tasks to swarm networks. The node gets its answer when the change is
-//! committed.
+//! The leader's side of attaching plain containers (`docker run --network`) to swarm networks. The node gets its answer
+//! when the change is committed.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

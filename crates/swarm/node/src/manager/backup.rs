@@ -1,4 +1,4 @@
-//! Seals this manager's state as a backup file.
+//! Writes this manager's copy of the swarm's state as a backup file.
 
 use skep_cluster::{NodeError, Result};
 use skep_store::Batch;

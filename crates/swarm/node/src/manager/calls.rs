@@ -1,5 +1,8 @@
-//! Connections to nodes that clients request from this manager while another one leads. The leader only forwards the
-//! request. The node calls this manager directly, so that the connection outlives the leadership.
+//! Accepts a node's reverse connection on a manager that is not the leader, when a client of this manager needs that
+//! node.
+//!
+//! The leader only forwards the request. The node then calls this manager directly, so that the connection survives a
+//! change of leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};

@@ -1,4 +1,5 @@
-//! State formats that the hosts can read. Managers report theirs when pinged, nodes when they open a session.
+//! Tracks the newest state format that each host can read. Managers report their format when they are pinged, and nodes
+//! when they open a session.
 
 use std::sync::{Mutex, MutexGuard};
 

@@ -1,5 +1,7 @@
-//! Leadership as one value: created when this manager is elected, and dropped, with all its tasks and timers, when it
-//! no longer leads. The loops of higher crates follow it through [`Loops`](crate::loops::Loops).
+//! `Leader`, the value that owns all of the leader's tasks and timers. It is created when this manager is elected, and
+//! dropped when the manager no longer leads.
+//!
+//! The loops of higher crates start and stop with it through [`Loops`](crate::loops::Loops).
 
 use std::sync::Arc;
 use std::time::Duration;

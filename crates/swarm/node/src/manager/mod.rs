@@ -1,9 +1,10 @@
-//! Parts of a manager besides its agent: consensus, cluster RPC and, while it leads, the leader.
+//! The manager role of a node: Raft consensus, the server for cluster RPC and, while this manager leads, the leader's
+//! loops.
 //!
 //! ```text
-//! rpc (certificates, raft, forwarded writes, sessions) --+--> consensus --> events --> leader: control::tick -->
-//! propose
-//!                                                        +--> leader.dispatcher --> assignments to every session
+//! rpc (certificates, raft, forwarded writes, sessions)
+//!   +--> consensus --> events --> leader: control::tick --> propose
+//!   +--> leader.dispatcher --> assignments to every session
 //! ```
 
 mod access;

@@ -1,4 +1,5 @@
-//! Values that a manager creates for itself: its Raft id, its listener, keys of encrypted networks.
+//! Creates the values that a manager needs for itself: its Raft id, its listening socket, and keys for encrypted
+//! networks.
 
 use std::net::SocketAddr;
 

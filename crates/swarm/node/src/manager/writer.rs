@@ -1,4 +1,4 @@
-//! Writes to the log what [`skep_control::Writer`] decides.
+//! The leader's writer task: commits to the Raft log the batches that [`skep_control::Writer`] decides on.
 
 use futures_util::FutureExt;
 use skep_consensus::{Consensus, Notice, ProposeError};

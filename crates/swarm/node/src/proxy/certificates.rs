@@ -1,4 +1,4 @@
-//! Carries out the orders of certificates that [`skep_control::certificates`] decides on, while this manager leads.
+//! Orders and stores the TLS certificates that [`skep_control::certificates`] asks for, while this manager leads.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

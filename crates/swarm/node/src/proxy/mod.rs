@@ -1,5 +1,7 @@
-//! This host's proxy, fed from its assignments, and the leader's care for certificates (ADR 0020). The proxy runs in a
-//! process of its own (`process`); this is the daemon's side of it.
+//! The daemon's side of the built-in reverse proxy (ADR 0020).
+//!
+//! It configures this host's proxy from the assignments, and on the leader it orders certificates. The proxy itself
+//! runs in a separate process (`process`).
 
 pub(crate) mod certificates;
 pub(crate) mod containers;

@@ -1,4 +1,5 @@
-//! The proxy's process: compiles the inputs that the daemon sends, and answers its questions (ADR 0035).
+//! The main code of the proxy's own process: compiles the configuration that the daemon sends, and answers the daemon's
+//! queries (ADR 0035).
 
 use std::collections::BTreeMap;
 use std::io;

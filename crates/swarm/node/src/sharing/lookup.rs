@@ -1,4 +1,4 @@
-//! Looks the images of a deploy up: at their registries, or among the nodes.
+//! Looks up the images of a deploy, in their registries or on the swarm's nodes.
 
 use std::collections::BTreeSet;
 

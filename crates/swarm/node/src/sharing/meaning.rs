@@ -1,4 +1,4 @@
-//! Finds out what a name stands for now: for a service that follows its tag, and for `docker run`.
+//! Finds out which image a name refers to now, for a service that follows its tag and for `docker run`.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

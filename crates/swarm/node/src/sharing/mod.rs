@@ -1,4 +1,5 @@
-//! Images and build caches between the members of a swarm (ADR 0019). `control::sharing` decides whom to ask.
+//! Peer-to-peer sharing of images and build caches between the nodes of a swarm (ADR 0019). `control::sharing` decides
+//! which nodes to ask.
 //!
 //! Nothing is stored about who has what: a host asks the others when it needs something, so a swarm at rest pays
 //! nothing.

@@ -1,4 +1,4 @@
-//! A manager's knowledge of images: what a name means in the swarm, and which images services use.
+//! A manager's queries about images: which image a name refers to in the swarm, and which images services use.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Calls to other members. A connection lasts for one fetch or one build.
+//! The client that asks other nodes for images and cached build steps. A connection lasts for one fetch or one build.
 
 use std::error::Error as _;
 use std::io;

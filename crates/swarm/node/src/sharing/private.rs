@@ -1,4 +1,5 @@
-//! Images behind a login: the logins of the moment, and other nodes' copies for a node whose logins are refused.
+//! Handles images in private registries: gets the current logins for a pull, and finds a copy on another node if the
+//! registry refuses these logins.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

@@ -1,5 +1,5 @@
-//! Answers other members. Any member gets content whose digest or key it knows. Only managers may look up names, so a
-//! worker cannot browse other hosts.
+//! The server that gives images and cached build steps to other nodes. Any member gets content whose digest or key it
+//! knows. Only managers may look up names, so a worker cannot browse other hosts.
 
 use std::sync::Arc;
 

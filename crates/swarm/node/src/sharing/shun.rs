@@ -1,4 +1,4 @@
-//! Remembers the members that sent wrong content.
+//! Remembers the nodes that have sent wrong image content, so that they are avoided (shunned).
 //!
 //! A shunned member is asked last for images, and not at all for build steps. It is not ruled out, because it may be
 //! the only source and have one damaged layer; but nothing that it sends is written to disk before it has been checked.

@@ -1,4 +1,4 @@
-//! Recovery of a manager that lost its quorum for good: it continues alone.
+//! Tests of a manager that has lost its quorum for good and continues alone (`--force-new-cluster`).
 
 use skep_model::ErrorKind;
 use skep_model::node::{NodeState, Role};

@@ -1,4 +1,4 @@
-//! Backup of a swarm's whole state, and its restore.
+//! Tests of backing up and restoring a swarm's whole state.
 
 use skep_model::ErrorKind;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The life of certificates: renewal, rotation of the root, and an external authority.
+//! Tests of node certificates: renewal, rotation of the root, and an external authority.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

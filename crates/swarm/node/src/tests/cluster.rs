@@ -1,4 +1,4 @@
-//! Test hosts on 127.0.0.x, each with a node that can be stopped and started again.
+//! The test fixture: hosts on the addresses 127.0.0.x, each with a node that can be stopped and started again.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! An older and a newer program in one swarm. The newer one has an artificial state format.
+//! Tests of a swarm that mixes an older and a newer release. The newer release is simulated by an artificial state
+//! format.
 
 use skep_model::Timestamp;
 use skep_model::node::NodeState;

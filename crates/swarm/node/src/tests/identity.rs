@@ -1,4 +1,4 @@
-//! Access to the calls of cluster RPC, join tokens and the audit log.
+//! Tests of who may make each call of cluster RPC, of join tokens, and of the audit log.
 
 use std::sync::Arc;
 use std::time::Duration;

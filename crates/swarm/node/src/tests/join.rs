@@ -1,4 +1,4 @@
-//! Joining and leaving a swarm, and refused joins.
+//! Tests of joining and leaving a swarm, and of refused joins.
 
 use skep_access::RotateTokens;
 use skep_cluster::ca::NodeKey;

@@ -1,4 +1,4 @@
-//! Liveness: which nodes count as down, and what happens when one returns.
+//! Tests of failure detection: which nodes count as down, and what happens when a node returns.
 
 use std::time::{Duration, Instant};
 

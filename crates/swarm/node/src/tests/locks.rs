@@ -1,4 +1,4 @@
-//! Managers with keys that are locked by the swarm's unlock key.
+//! Tests of autolock, with which managers' keys are encrypted by the swarm's unlock key.
 
 use skep_access::RotateTokens;
 use skep_model::ErrorKind;

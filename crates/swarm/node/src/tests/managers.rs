@@ -1,4 +1,5 @@
-//! Several managers: roles change, managers join, crash, leave and are cut off, and each write has one outcome.
+//! Tests with several managers that change roles, join, crash, leave and are cut off. Each write must have exactly one
+//! outcome.
 
 use skep_model::ErrorKind;
 use std::sync::atomic::{AtomicUsize, Ordering};

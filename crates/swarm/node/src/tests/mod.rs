@@ -1,4 +1,5 @@
-//! Whole clusters in one process, with real certificates, RPC and logs. Only the containers are simulated.
+//! Tests of whole clusters in one process, with real certificates, RPC and Raft logs. Only the containers are
+//! simulated.
 
 mod alone;
 mod backup;

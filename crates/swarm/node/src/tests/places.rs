@@ -1,4 +1,4 @@
-//! Containers that are not tasks, on networks of the swarm.
+//! Tests of attaching plain containers, which are not tasks, to swarm networks.
 
 use skep_cluster::message::AttachCall;
 use skep_model::ContainerId;

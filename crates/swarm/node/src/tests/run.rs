@@ -1,4 +1,4 @@
-//! Services on several hosts: they run, follow their spec, and survive failures of hosts and daemons.
+//! Tests of services on several hosts: they run, follow their spec, and survive failures of hosts and daemons.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Hosts whose certificates were issued under a wrong clock.
+//! Tests that hosts renew certificates that were issued while a clock was wrong.
 
 use std::time::Duration;
 

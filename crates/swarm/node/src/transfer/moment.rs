@@ -1,6 +1,7 @@
-//! Copies a volume that is in use to a folder of the same host, as it is at one moment.
+//! Makes a consistent point-in-time copy of a volume that is in use, in a folder on the same host.
 //!
-//! The rounds are those of a standby (ADR 0031): the writers are frozen only for the last, which reads the changes.
+//! It copies in rounds, as for a standby (ADR 0031). The containers that write are frozen only for the last round,
+//! which copies just the latest changes.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;

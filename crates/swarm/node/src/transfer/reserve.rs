@@ -1,4 +1,5 @@
-//! Ends an import before it fills the disk, which the host's databases and the swarm's state need, too.
+//! Aborts a volume import before it fills the disk, because the host's databases and the swarm's state need free space
+//! too.
 
 use std::io::{self, Read};
 use std::path::Path;

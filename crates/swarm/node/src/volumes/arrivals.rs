@@ -1,5 +1,5 @@
-//! The moves whose target this host is: starts and cancels their fetches, installs a finished copy, and removes the
-//! staging folders that no move needs.
+//! Manages the volumes that are moving to this host. It starts and cancels the copying, puts a finished copy in place,
+//! and removes the staging folders that no move needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

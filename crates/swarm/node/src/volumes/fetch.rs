@@ -1,5 +1,5 @@
-//! The target of a move: copies a volume from its home into a staging folder, in the steps that `agent::volumes::fetch`
-//! decides. The keeper installs it.
+//! Receives a volume that is moving to this host: copies its files into a staging folder, in the steps that
+//! `agent::volumes::fetch` decides. The `keeper` module then puts the copy in place.
 
 use std::path::PathBuf;
 use std::sync::Arc;

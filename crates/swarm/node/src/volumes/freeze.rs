@@ -1,7 +1,8 @@
-//! The home's part in an update of a standby: one freeze for the last rounds of all volumes of a group.
+//! Freezes the containers that write to a group of volumes, while a standby on another host copies the last changes.
+//! One freeze covers all volumes of the group.
 //!
-//! The home thaws when it has read the last of them, without waiting for the standby's disk. Then it tells the standby
-//! whether the freeze held.
+//! This host thaws the containers as soon as it has read the last volume, without waiting for the standby's disk. It
+//! then tells the standby whether the freeze held.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

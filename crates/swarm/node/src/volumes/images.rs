@@ -1,4 +1,5 @@
-//! Pulls the images of the services whose standbys or second copies are here, so that a takeover needs no registry.
+//! Pulls in advance the images of the services whose volumes have a standby or a second copy on this host, so that a
+//! failover needs no registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

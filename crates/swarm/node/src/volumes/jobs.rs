@@ -1,5 +1,7 @@
-//! Puts the states of backup jobs into the host's report. It runs beside the keeper's loop, which can wait for the
-//! disk, because writers on other hosts stay frozen until the leader has these states.
+//! Adds the states of backup jobs to the host's volume report.
+//!
+//! This runs outside the main volume loop (`keeper`), which may block on the disk. It must not be delayed, because
+//! containers on other hosts stay frozen until the leader has these states.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

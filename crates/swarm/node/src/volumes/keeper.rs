@@ -1,4 +1,5 @@
-//! The keeper's loop: reads the disk, reports it, and takes the steps that the leader's orders call for.
+//! The keeper, the host's main loop for volumes: it reads the volumes on disk, reports them to the leader, and takes
+//! the steps that the leader's orders call for.
 //!
 //! The leader waits for a report before it starts a task or switches a home, so every change is reported at once. All
 //! steps are renames and small files; copying, deleting and measuring run beside the loop.

@@ -1,5 +1,7 @@
-//! The call that lasts for one update of a standby. Both ends send heartbeats, because a host that loses power closes
-//! no connection, and the transport needs a quarter of a minute to notice.
+//! The control connection between a standby and the volume's node, which lasts for one update of the standby.
+//!
+//! Both ends send heartbeats. A host that loses power closes no connection, and the transport would need 15 seconds to
+//! notice.
 
 use std::time::Duration;
 

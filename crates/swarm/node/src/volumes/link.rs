@@ -1,4 +1,4 @@
-//! Calls to a volume's home, from the target of a move or from a standby, and the ways in which they fail.
+//! Opens connections to the node that holds a volume, for a move or a standby update, and classifies their failures.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! This host's side of volumes with a home (ADR 0027). `agent::volumes` decides the steps, and the engine takes them.
+//! Carries out the leader's orders about this host's volumes: creating, moving and replicating them (ADR 0027).
+//! `agent::volumes` decides the steps, and the engine takes them.
 //!
 //! ```text
 //! assignments --orders--> keeper --steps--> engine's volumes --survey--> report --> session

@@ -1,4 +1,4 @@
-//! A streaming call as the blocking byte stream that `skep-mirror` needs.
+//! Adapts a streaming RPC to the blocking byte stream that `skep-mirror` needs.
 
 use std::io::{self, Read, Write};
 

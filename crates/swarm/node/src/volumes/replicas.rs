@@ -1,7 +1,8 @@
-//! The standbys of one group on this host's disk, and the rounds that update them. Everything here blocks.
+//! The standby copies of one group of volumes on this host's disk, and the copy rounds that update them. Everything
+//! here blocks.
 //!
-//! Each standby that is whole has a journal during an update. The store's record decides for all of them whether the
-//! update counts, so a crash at any point leaves them at one moment.
+//! During an update, each complete standby keeps a journal. One record in the engine's volume store decides for the
+//! whole group whether the update counts, so after a crash at any point all standbys show the same moment.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

@@ -1,4 +1,5 @@
-//! Cuts a host's report down to its limits, and says when the disk must be read again without a sign of change.
+//! Trims a host's volume report to its size limits. It also says when to read the disk again, for changes that cause no
+//! event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

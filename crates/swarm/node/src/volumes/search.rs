@@ -1,5 +1,5 @@
-//! Answers the leader's question whether this host has files in a volume or a folder. It runs beside the keeper's loop,
-//! because a folder may be on a file server that hangs.
+//! Answers the leader's question whether this host has files in a volume or a folder. It runs outside the main volume
+//! loop (`keeper`), because a folder may be on a file server that hangs.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -1,5 +1,5 @@
-//! The home's side of a move or a standby: lets the node that the leader's grant names read a volume, for as long as
-//! the grant lasts.
+//! Serves a volume's files to another node, for a move or a standby. Only the node that the leader has granted access
+//! may read them, and only while the grant lasts.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

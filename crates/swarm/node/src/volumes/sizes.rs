@@ -1,5 +1,5 @@
-//! Sizes of volumes with a marker and of copies that are set aside. Measuring reads every folder of a copy, and a new
-//! size is a write to the swarm's log, so both are rare.
+//! Measures the sizes of the volumes that the swarm manages, and of their kept old copies. It does so rarely, because
+//! measuring reads every folder, and each new size is a write to the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

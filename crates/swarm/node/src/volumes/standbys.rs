@@ -1,4 +1,5 @@
-//! The standbys that this host keeps: starts and cancels their updates, and readies those that are to end.
+//! Manages the standby copies that this host keeps. It starts and cancels their updates. Before a standby ends, it
+//! undoes any unfinished update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Takes the steps that `agent::volumes` asks for, and spaces out those that fail.
+//! Takes the steps on volumes that `agent::volumes` asks for, and retries a failed step after a delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Updates the standbys of one group again and again, in the steps that `agent::volumes::update` decides.
+//! The loop that keeps the standby copies of one group of volumes up to date, in the steps that
+//! `agent::volumes::update` decides.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! Holds a round of a move back while containers write that must not, and says which one it is if they go on.
+//! Delays a copy round of a volume move while a container that should have stopped still writes to the volume. If the
+//! container does not stop, the error names it.
 
 use std::time::Duration;
 

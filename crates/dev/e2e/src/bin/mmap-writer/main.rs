@@ -1,5 +1,8 @@
-//! A writer that size and modification time do not give away. It counts in the file `/data/counter` through a shared
-//! mapping, and prints each number once it is written. So a number that is printed twice means that a write was lost.
+//! A test program that writes a file through `mmap`, so that neither the file's size nor its modification time shows
+//! the writes.
+//!
+//! It counts in the file `/data/counter`, and prints each number once it is written. So a number that is printed twice
+//! means that a write was lost.
 
 mod sys;
 

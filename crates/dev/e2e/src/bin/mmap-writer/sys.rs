@@ -1,4 +1,4 @@
-//! The system call that the standard library lacks.
+//! Maps the counter's file into memory with `mmap`, which the standard library lacks.
 
 use std::fs::File;
 use std::io;

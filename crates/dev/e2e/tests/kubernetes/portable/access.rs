@@ -1,4 +1,4 @@
-//! A pod's token, and the end of its namespace.
+//! Tests that a pod's service account token has the rights of its roles until its namespace is deleted.
 
 use crate::kubernetes::access::EXAMPLE;
 use crate::kubernetes::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! The verbs of the API, and both kinds of apply.
+//! Tests of the verbs of the Kubernetes API, and of client-side and server-side apply.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! The status of pods that end or cannot start, and the files that Kubernetes gives every container.
+//! Tests of the status of pods that end or cannot start, and of the files that Kubernetes gives every container.
 
 use crate::kubernetes::cluster::Cluster;
 

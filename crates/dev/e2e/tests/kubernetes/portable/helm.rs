@@ -1,4 +1,5 @@
-//! The life of a release. Helm 3 patches and polls; Helm 4 applies on the server and watches.
+//! Tests the life cycle of a Helm release, with two clients: Helm 3 patches and polls, and Helm 4 uses server-side
+//! apply and watches.
 
 use crate::kubernetes::cluster::{Cluster, tools};
 

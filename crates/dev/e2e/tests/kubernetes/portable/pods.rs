@@ -1,4 +1,4 @@
-//! The containers of a pod: order, restarts, probes, variables and volumes.
+//! Tests of the containers of a pod: order, restarts, probes, variables and volumes.
 
 use skep_e2e::eventually;
 

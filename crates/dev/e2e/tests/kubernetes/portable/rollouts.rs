@@ -1,4 +1,4 @@
-//! One Service in front of two Deployments, while their pods change.
+//! Tests that a Service in front of two Deployments loses no request while their pods are replaced.
 
 use std::net::SocketAddr;
 use std::time::Duration;

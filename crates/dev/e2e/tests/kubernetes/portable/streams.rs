@@ -1,4 +1,4 @@
-//! logs, exec, attach and port-forward for a pod on another host, and the commands that show it.
+//! Tests of logs, exec, attach and port-forward for a pod on another host, with kubectl and k9s.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -1,4 +1,4 @@
-//! StatefulSets, Jobs, claims, affinity and budgets, as far as one node shows them.
+//! Tests of `StatefulSet`s, Jobs, volume claims, affinity and disruption budgets, as far as one node can show them.
 
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::workloads::start_ordinals_in_order;

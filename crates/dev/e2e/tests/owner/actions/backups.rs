@@ -1,4 +1,4 @@
-//! Backups, restores, faulty targets, and recoveries on a second swarm.
+//! Actions of the simulated owner: backups, restores, faulty backup targets, and recoveries on a second swarm.
 
 use crate::owner::judge::{Fault, Keeper, Rule, Verdict};
 use crate::owner::player::{Owner, SCHEDULE};

@@ -1,4 +1,5 @@
-//! Docker Compose in the project's folder: before the first deploy, on the laptop, and beside the stack.
+//! Actions in which the simulated owner runs Docker Compose in the project's folder: before the first deploy, on the
+//! laptop, and beside the deployed stack.
 
 use super::home_or_other;
 use crate::owner::judge::{GIVEN_UP, Rule, Verdict};

@@ -1,4 +1,4 @@
-//! Changes of a stack's files, and deploys from other folders and from git.
+//! Actions in which the simulated owner changes a stack's files, and deploys from other folders and from git.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Draining, rebooting, rejoining and cloning the host that has the data.
+//! Actions in which the simulated owner drains, reboots, rejoins or clones the host that has the data.
 
 use crate::owner::judge::{Rule, Verdict};
 use crate::owner::player::Owner;

@@ -1,7 +1,8 @@
-//! The table of all that owners do.
+//! The table of all actions that the simulated owner can take.
 //!
-//! An action begins and ends with a project that is deployed as its files say. It takes back a change that skep
-//! refuses, or follows the advice. So any step can be left out of a story, which shrinking relies on.
+//! Each action begins and ends with the project deployed as its files say. If skep refuses a change, the action takes
+//! the change back or follows skep's advice. So any step can be left out of a test case, which is how a failing case is
+//! shrunk.
 
 mod backups;
 mod compose;

@@ -1,4 +1,4 @@
-//! Restarting, scaling, constraining and removing services, through each face.
+//! Actions in which the simulated owner restarts, scales, constrains and removes services, with each of the clients.
 
 use serde_json::json;
 

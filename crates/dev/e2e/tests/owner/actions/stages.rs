@@ -1,4 +1,5 @@
-//! Deploys with further files: staging from production's folder, a forgotten env file, and repeated failures.
+//! Actions in which the simulated owner deploys with additional files: a staging stack from production's folder, a
+//! forgotten env file, and a migration that fails repeatedly.
 
 use serde_json::{Value, json};
 

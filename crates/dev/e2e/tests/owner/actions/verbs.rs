@@ -1,4 +1,5 @@
-//! Compose's verbs on the swarm, variables and previews.
+//! Actions in which the simulated owner uses Compose-style commands such as `stop`, `run` and `down`, sets variables,
+//! and makes previews.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Commands on a volume itself, and the mistakes that `skep volume undo` takes back.
+//! Actions in which the simulated owner moves, copies, imports or removes a volume, including mistakes that
+//! `skep volume undo` takes back.
 
 use super::home_or_other;
 use crate::owner::judge::{Keeper, Rule, Verdict};

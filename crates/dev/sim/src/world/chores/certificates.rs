@@ -1,5 +1,5 @@
-//! The leader's orders of certificates (after `proxy/certificates.rs`), at an ACME server that is slow and sometimes
-//! refuses. A certificate is the text `NAME START END`, in nanoseconds.
+//! Simulates the leader's certificate orders (modelled on `proxy/certificates.rs`), at an ACME server that is slow and
+//! sometimes refuses. A certificate is the text `NAME START END`, with times in nanoseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The leader's checks of sites (after the crate `observer`). Tasks answer at once, and at times wrongly until the
-//! calm.
+//! Simulates the leader's HTTP checks of sites (modelled on the crate `observer`). Tasks answer at once, and sometimes
+//! wrongly until the run's faults end.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Acknowledged writes survive: the acknowledged entry is in every manager's log, and had the requested effect.
+//! Invariant: acknowledged writes survive. Each acknowledged entry is in every manager's log, and had the requested
+//! effect.
 
 use std::collections::BTreeMap;
 

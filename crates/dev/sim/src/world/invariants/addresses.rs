@@ -1,5 +1,5 @@
-//! An address of a network has at most one live owner, in every prefix of the log. Owners are tasks that have not
-//! ended, services' VIPs, nodes' own addresses, and containers that are not tasks.
+//! Invariant: an address of a network has at most one live owner, in every prefix of the log. Owners are tasks that
+//! have not ended, services' VIPs, nodes' own addresses, and containers that are not tasks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

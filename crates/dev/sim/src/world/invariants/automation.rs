@@ -1,5 +1,7 @@
-//! Automation keeps its limits: a due time has one run, a count stays within its bounds, only a lower priority is
-//! evicted, a failed image is not installed again, no node is overbooked, and a spec is its users' alone.
+//! Invariant: automation keeps its limits.
+//!
+//! A schedule's due time has one run, a replica count stays within its bounds, and only tasks of a lower priority are
+//! evicted. A failed image is not installed again, no node is overbooked, and only users change a service's spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 

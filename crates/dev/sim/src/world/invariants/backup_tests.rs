@@ -1,4 +1,4 @@
-//! Tests that show the invariants of backups, restores and standbys histories that violate them.
+//! Tests that the invariants of backups, restores and standbys detect histories that violate them.
 //!
 //! The real code was also broken on purpose, in one place at a time, and scripts like those of `tests/backups.rs` found
 //! each fault:

@@ -1,5 +1,5 @@
-//! A volume's history names only a snapshot that the target has, and retention leaves a moment from which the volumes
-//! of a task can be restored together.
+//! Invariant: a volume's backup history names only snapshots that the backup target has. Retention always leaves a
+//! moment from which all volumes of a task can be restored together.
 
 use std::collections::BTreeSet;
 

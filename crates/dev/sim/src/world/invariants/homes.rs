@@ -1,5 +1,5 @@
-//! After the faults end, every move ends, and each volume is where its tasks can use it. `replicas` demands that they
-//! run, and asks here which of them have no place.
+//! Invariant: after the faults end, every move of a volume ends, and each volume is on a node where its tasks can run.
+//! The invariant `replicas` asks this module which tasks cannot run because of their volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

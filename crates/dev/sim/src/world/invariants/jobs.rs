@@ -1,5 +1,5 @@
-//! The completed tasks of a job never run again without a request, whoever leads. In the end the whole job is complete,
-//! if there are addresses to run it.
+//! Invariant: the completed tasks of a job never run again without a request, whichever manager leads. In the end the
+//! whole job is complete, if there are addresses to run it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Exactly the nodes that should be managers are managers and vote: once the world has settled, consensus, the nodes'
-//! objects and the users' requests agree.
+//! Invariant: exactly the nodes that should be managers are managers and vote. Once the world has settled, consensus,
+//! the nodes' objects and the users' requests agree.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
-//! Invariants, one per file. Each receives what it needs as it happens. A test proves each one with a world that
-//! violates it (`tests.rs`, which also says how the real code was once broken and which seeds found that).
+//! The invariants that the simulator checks, one per file. Each invariant is told of the events that concern it as they
+//! happen.
+//!
+//! For each invariant, a test in `tests.rs` shows that it detects a violation. That file also says how the real code
+//! was once broken on purpose, and which seeds found the fault.
 
 mod acknowledged;
 mod addresses;

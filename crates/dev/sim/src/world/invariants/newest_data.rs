@@ -1,5 +1,5 @@
-//! A volume with a home loses no acknowledged write (ADR 0027): no task writes to a copy that lacks one, its tasks run
-//! on one host at a time, and the last copy that has all of them is never discarded.
+//! Invariant: a service's volume loses no acknowledged write (ADR 0027). No task writes to a copy that lacks such a
+//! write, the volume's tasks run on one host at a time, and the last copy that has all writes is never discarded.
 //!
 //! Only a user can give data up, by promoting or restoring another copy, forgetting the volume or removing it. Tasks
 //! that got their node before such a choice, or before the conversion, may go on with another copy until their host

@@ -1,4 +1,4 @@
-//! A request takes effect once, however often it was sent: a removed object does not return.
+//! Invariant: a request takes effect once, however often it was sent. For example, a removed object does not return.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! Copies that are said to show one instant do: none has a write that is later than one that another lacks. This holds
-//! for the paused snapshots of a run, on whichever hosts, and for the standbys that are promoted together.
+//! Invariant: copies of several volumes that claim to show one instant really do. No copy has a write that came after a
+//! write which another copy lacks.
+//!
+//! This holds for the snapshots of one paused backup, on whichever hosts, and for standbys that are promoted together.
 
 use std::collections::BTreeMap;
 

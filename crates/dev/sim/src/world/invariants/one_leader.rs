@@ -1,4 +1,4 @@
-//! A term has at most one leader.
+//! Invariant: a term has at most one leader.
 
 use std::collections::BTreeMap;
 

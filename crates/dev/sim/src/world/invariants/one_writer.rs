@@ -1,7 +1,7 @@
-//! Storage has one writer wherever skep promises it (ADR 0022).
+//! Invariant: storage has one writer wherever skep promises that (ADR 0022).
 //!
-//! On one host that is always. On two hosts it is for tasks of one service, unless the host of the earlier task was out
-//! of touch for the whole failover delay and could not tell that it was cut off.
+//! On one host, the promise always holds. Across two hosts, it holds for the tasks of one service. The exception is a
+//! host that was unreachable for the whole failover delay, and could not tell that it was cut off.
 
 use super::{Holds, Invariant};
 use crate::world::storage::{FAILOVER_DELAY, Writer};

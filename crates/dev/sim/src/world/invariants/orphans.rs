@@ -1,4 +1,4 @@
-//! Once the world has settled, there is no task without a service and no container without a task.
+//! Invariant: once the world has settled, there is no task without a service and no container without a task.
 
 use skep_model::task::Task;
 use skep_model::volume::Volume;

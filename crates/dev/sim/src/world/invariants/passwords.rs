@@ -1,4 +1,5 @@
-//! A host gets only the passwords of its own jobs. The leader gives a repository to one job at a time.
+//! Invariant: a host gets only the repository passwords of its own backup jobs, and the leader gives a repository to
+//! one job at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! No task stays frozen beyond its limit: a freeze has the shortest limit of its jobs, and a working daemon ends it
-//! by itself.
+//! Invariant: no task stays frozen for a backup beyond its time limit. A freeze has the shortest limit of the jobs that
+//! share it, and a working daemon ends the freeze by itself.
 
 use skep_model::backup::{Job, Method};
 

@@ -1,6 +1,7 @@
-//! A container keeps its address while it runs: every prefix of the log has its attachment with that address, unless
-//! its node was removed. At rest, there are no other attachments, except those of nodes that left without being
-//! removed.
+//! Invariant: a plain container on a swarm network keeps its address while it runs. At every point of the log, the
+//! swarm's state has its attachment with that address, unless its node was removed.
+//!
+//! Once the swarm has settled, no other attachments exist, except those of nodes that left without being removed.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! No two services share a port that is published in the mesh, whether requested or assigned, in every prefix of the
-//! log.
+//! Invariant: no two services share a port that is published in the mesh, whether requested or assigned, in every
+//! prefix of the log.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Applied logs are prefixes of one another: every manager sees the same entries with the same effects, in the same
-//! order. At rest, all have the same state.
+//! Invariant: applied logs are prefixes of one another. Every manager sees the same entries with the same effects, in
+//! the same order. Once the world has settled, all managers have the same state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

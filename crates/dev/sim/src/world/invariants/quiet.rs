@@ -1,4 +1,4 @@
-//! In a settled world there is nothing to do: a full reconcile with any manager's view returns no changes.
+//! Invariant: in a settled world there is nothing to do. A full reconcile with any manager's view returns no changes.
 
 use skep_control::{Ctx, Dirty, SeededIds, tick};
 

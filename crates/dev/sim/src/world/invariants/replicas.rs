@@ -1,5 +1,5 @@
-//! After the faults end, the number of replicas becomes exact within a time limit. Every service has the requested
-//! number of running tasks (or fewer, where its policy lets tasks end, its network has no free address or its
+//! Invariant: after the faults end, the number of replicas becomes exact within a time limit. Every service has the
+//! requested number of running tasks (or fewer, where its policy lets tasks end, its network has no free address or its
 //! volumes have no place), the hosts run exactly those containers, and no update is in progress.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
-//! Restart counts survive a change of leader. Within one template, a slot's count never falls, is not below the
-//! observed restarts (delayed replacements of a task by one with the same template), and does not exceed the policy's
-//! attempts.
+//! Invariant: restart counts survive a change of leader. Within one template, a slot's count never falls, is not below
+//! the observed restarts (delayed replacements of a task by one with the same template), and does not exceed the
+//! policy's attempts.
 
 use std::collections::BTreeMap;
 

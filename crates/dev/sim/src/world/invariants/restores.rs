@@ -1,5 +1,5 @@
-//! A restore replaces all its volumes or none, and only once. Later tasks find exactly the snapshot's data, and the
-//! data that was replaced is kept for a day.
+//! Invariant: a restore replaces all its volumes or none, and only once. Later tasks find exactly the snapshot's data,
+//! and the data that was replaced is kept for a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! A due time gets one run, whichever manager leads. After the faults end, every run ends, and every schedule makes a
-//! good backup again.
+//! Invariant: each due time of a backup schedule gets one run, whichever manager leads. After the faults end, every run
+//! ends, and every schedule makes a good backup again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

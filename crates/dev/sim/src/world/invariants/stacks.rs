@@ -1,5 +1,5 @@
-//! A deploy keeps its promises, whoever leads and whichever host fails:
-//! - no service is written before its gates were met by tasks of the same revision;
+//! Invariant: a deploy keeps its promises, whichever manager leads and whichever host fails:
+//! - no service is written before its start conditions, such as `depends_on`, were met by tasks of the same revision;
 //! - a revision runs its migration at most once, a rollback never, and none starts after its deploy has ended;
 //! - the stack ends wholly new, or wholly as before, unless the outcome says otherwise;
 //! - the leader does not overwrite a user's edit;

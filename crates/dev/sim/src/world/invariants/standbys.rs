@@ -1,6 +1,9 @@
-//! A standby only ever gains writes, so no empty or unrelated volume overwrites it. It is promoted with its group.
-//! The leader does that by itself only when the old writers have stopped and the copy is young enough, and never
-//! removes the old home's data. After the faults end, every standby whose home is up is whole.
+//! Invariant: a standby, which is a volume's copy on a second node, only ever gains writes. So no empty or unrelated
+//! volume overwrites it.
+//!
+//! A standby is promoted together with the other volumes of its group. The leader promotes it by itself only when the
+//! old writers have stopped and the copy is young enough, and never removes the old node's data. After the faults end,
+//! every standby whose source node is up is complete.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The status and the desired state of a task only advance, a final status never changes to another one, and a task
+//! Invariant: the status and the desired state of a task only advance, a final status never changes again, and a task
 //! that was deleted does not return.
 
 use std::collections::BTreeMap;

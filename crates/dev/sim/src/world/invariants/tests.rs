@@ -1,4 +1,4 @@
-//! Tests that show each invariant a world that violates it.
+//! Tests that each invariant detects a simulated world that violates it.
 //!
 //! The real code was also broken on purpose, in one place at a time, and the first 60 seeds found it unless noted:
 //!

@@ -1,5 +1,5 @@
-//! A task that must not run twice (`skep.stop-after`) never does: not while its host is cut off, not after a change of
-//! leader, and whatever the clocks show.
+//! Invariant: a task that must not run twice (`skep.stop-after`) never does. This holds while its host is cut off,
+//! after a change of leader, and whatever the clocks show.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! A write to a replicated volume is on two disks, unless a disk has failed or the store says that one copy is left
-//! (ADR 0054). After the faults end, each volume is as its labels ask. `newest_data` checks that no write is lost.
+//! Invariant: a write to a replicated volume is on two disks, unless a disk has failed or the store says that one copy
+//! is left (ADR 0054). After the faults end, each volume is as its labels ask. `newest_data` checks that no write is
+//! lost.
 
 use skep_model::resource::Stored;
 use skep_model::volume::replication::PairPhase;

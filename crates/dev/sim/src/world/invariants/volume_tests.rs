@@ -1,4 +1,5 @@
-//! Tests that show `newest_data` histories that violate it, and those that it must excuse.
+//! Tests that the invariant `newest_data` detects histories in which a write is lost, and accepts histories in which
+//! the loss is allowed.
 
 use std::collections::BTreeSet;
 

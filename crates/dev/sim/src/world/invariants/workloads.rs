@@ -1,5 +1,6 @@
-//! Each decision about a Kubernetes workload keeps the workload's bounds and order, by what its leader knew. At rest
-//! every rollout is complete, and every Job has ended for a true reason.
+//! Invariant: each decision about a Kubernetes workload respects the workload's bounds and order, given what the
+//! deciding leader knew. Once the swarm has settled, every rollout is complete, and every Job has ended for a true
+//! reason.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The block copies of replicated volumes (ADR 0054), and the hosts' kernels, which go on without a daemon.
+//! Simulates the DRBD copies of replicated volumes (ADR 0054), and the hosts' kernels, which keep replicating without a
+//! daemon.
 //!
 //! `disk::drbd` models the kernel's module. `steps` takes the steps that `skep_agent` decides, and
 //! `conversions` copies the files. An offered copy has a mount point among the host's volumes, which shows its writes.

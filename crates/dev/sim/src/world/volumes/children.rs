@@ -1,4 +1,5 @@
-//! The child processes of backups, restores and upkeep. Each piece of their work takes a while, and happens at its end.
+//! Simulates the child processes that run backups, restores and repository upkeep. Each piece of their work takes some
+//! time, and takes effect at the end of that time.
 
 use skep_agent::backups::Event;
 use skep_model::Timestamp;

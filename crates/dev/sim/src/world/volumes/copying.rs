@@ -1,5 +1,5 @@
-//! Takes the steps of a move that `skep_agent::volumes::fetch` decides. In a round the source reads its volume, and the
-//! data takes a while to arrive.
+//! Simulates the move of a volume to another host, by the steps that `skep_agent::volumes::fetch` decides. In each
+//! round of copying the source reads its volume, and the data takes a while to arrive.
 
 use std::time::Duration;
 

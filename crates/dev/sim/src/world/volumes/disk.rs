@@ -1,4 +1,5 @@
-//! A host's named volumes. Every change is atomic and durable, and the disk survives leaving the swarm.
+//! A simulated host's disk with its named volumes. Every change is atomic and durable, and the disk survives leaving
+//! the swarm.
 
 pub(super) mod drbd;
 mod generations;

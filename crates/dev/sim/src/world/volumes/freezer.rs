@@ -1,4 +1,5 @@
-//! Freezes of the containers that write to some volumes. The supervisor ends each at its limit, also without a daemon.
+//! Simulates the freezing of the containers that write to some volumes. The supervisor ends each freeze at its time
+//! limit, even without a daemon.
 //!
 //! Writers write right before and after a freeze. So two copies show one instant only if their freezes overlap.
 

@@ -1,4 +1,4 @@
-//! The daemon's loop of backups and restores (after `skep-node`'s `backups/`). It takes the steps that
+//! The daemon's loop of backups and restores (modelled on `skep-node`'s `backups/`). It takes the steps that
 //! `skep_agent::backups` decides; `children` has the processes that do the work.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! A connection to a volume's home, for the rounds of a move or a standby (after `skep-node`'s `volumes/link.rs`).
+//! The simulated connection to the node that has a volume's data, over which a move or a standby copies it (modelled on
+//! `skep-node`'s `volumes/link.rs`).
 
 use std::time::Duration;
 

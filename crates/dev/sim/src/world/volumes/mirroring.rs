@@ -1,6 +1,8 @@
-//! Takes the steps of a standby's updates that `skep_agent::volumes::update` decides, and plays the home's part.
+//! Simulates the updates of a standby, which is a volume's copy on a second node. It takes the steps that
+//! `skep_agent::volumes::update` decides, and also plays the source node.
 //!
-//! The writers write between the readings of two volumes, so only a round in a freeze that holds shows one instant.
+//! Containers write between the readings of two volumes. So a round of copying shows one instant only if the containers
+//! stay frozen throughout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

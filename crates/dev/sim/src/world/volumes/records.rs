@@ -1,5 +1,5 @@
-//! Follows the leader's records of volumes in the log. It writes their story, and tells the invariants when the upgrade
-//! or a user has decided which copy counts.
+//! Watches the leader's records of volumes in the replicated log, and writes their changes to the run's trace. It tells
+//! the invariants when an upgrade or a user has decided which copy is the volume's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

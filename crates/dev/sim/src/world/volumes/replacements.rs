@@ -1,4 +1,4 @@
-//! Follows the records in which a restored copy or a standby takes the place of a volume's data.
+//! Watches the replicated log for records in which a restored copy or a standby replaces a volume's data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

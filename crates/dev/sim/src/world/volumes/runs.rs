@@ -1,4 +1,4 @@
-//! Follows the runs of backups and restores in the log, and writes their story.
+//! Watches the backups and restores in the replicated log, and writes their progress to the run's trace.
 
 use skep_model::backup::{BackupRun, Stage as RunStage, Work};
 use skep_store::View;

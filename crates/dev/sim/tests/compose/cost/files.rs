@@ -1,4 +1,5 @@
-//! The limits of Compose files, of the files that a deploy ships, of Dockerfiles, and of the bodies of Docker's API.
+//! Tests the cost of inputs at their size limits: Compose files, the files that a deploy uploads, Dockerfiles, and
+//! request bodies of Docker's API.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The limits of Kubernetes' objects, from the request to the hosts' assignments.
+//! Tests the cost of Kubernetes objects at their size limits, from the request to the hosts' assignments.
 
 use serde_json::{Value, json};
 use skep_agent::spec::values::PodValues;

@@ -1,7 +1,9 @@
-//! Tries the limits on the size of inputs at their values: ten times the input may cost at most fifteen times as much.
+//! Tests that cost grows about linearly up to the limits on the size of inputs: ten times the input may cost at most
+//! fifteen times as much.
 //!
-//! The work is counted in allocations, or in allocated bytes for a limit in bytes. No clock and no busy machine changes
-//! either. A loop that allocates nothing is not seen here; `cargo xtask bench` has the times.
+//! The work is counted in allocations, or in allocated bytes for a limit in bytes. Unlike a time, these counts do not
+//! depend on how busy the machine is. A loop that allocates nothing is not seen here; `cargo xtask bench` has the
+//! times.
 
 mod files;
 mod kubernetes;

@@ -1,4 +1,4 @@
-//! The limits of secrets, configs, join tokens, backups and the reports of nodes.
+//! Tests the cost of secrets, configs, join tokens, backups and the reports of nodes at their size limits.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

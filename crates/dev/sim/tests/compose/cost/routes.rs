@@ -1,4 +1,4 @@
-//! The limits of the Gateway API and of Istio's kinds, from the request to the proxy's configuration.
+//! Tests the cost of Gateway API and Istio objects at their size limits, from the request to the proxy's configuration.
 
 use serde_json::{Value, json};
 use skep_control::routing::Routing;

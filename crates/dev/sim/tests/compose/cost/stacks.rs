@@ -1,4 +1,4 @@
-//! The limits of a stack, in its plan and its deploy.
+//! Tests the cost of planning and deploying a stack at its size limits.
 
 use std::cell::Cell;
 

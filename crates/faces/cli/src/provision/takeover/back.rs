@@ -1,4 +1,4 @@
-//! Returns the hosts to Docker, with the data that was written meanwhile.
+//! Undoes a takeover: returns the hosts from skep to Docker, with the data that was written in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet};
 

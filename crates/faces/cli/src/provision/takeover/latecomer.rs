@@ -1,6 +1,7 @@
-//! Lets a host that was left out follow the others, to skep or back to Docker.
+//! Switches a host that a takeover has left out to the engine that the other hosts run: to skep, or back to Docker.
 //!
-//! Only that host gets the stages, under its old serial number, so the record of the others goes on counting.
+//! Only that host goes through the stages. Its progress record keeps its old serial number, so that the record on the
+//! other hosts remains the newest.
 
 use anyhow::{Context, ensure};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! Keeps the client alive while the services are down, because only it can start them again.
+//! Keeps the client running during a takeover's downtime, even if its terminal closes or the user presses Ctrl-C once.
+//! Only the client can start the services again.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};

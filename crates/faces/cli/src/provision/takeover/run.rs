@@ -1,4 +1,5 @@
-//! A takeover under way: its hosts, its record, and the steps of both directions.
+//! The state of a running takeover from Docker: its hosts and its progress record. The steps that the switch to skep
+//! and the return to Docker share are here, too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `skep down`: stops the services in their order, removes the stack, and on request gives its volumes up.
+//! `skep down`: stops the services in dependency order, removes the stack, and on request gives up the data in the
+//! stack's own volumes, as `skep volume forget` does.
 
 use anyhow::ensure;
 use clap::Args;

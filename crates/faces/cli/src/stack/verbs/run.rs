@@ -1,4 +1,5 @@
-//! `skep run`: creates a one-off run, attaches to its container, lets it start, and removes it (ADR 0050).
+//! `skep run`: runs a one-off command in a new container of a service. It creates the run, attaches to the container,
+//! lets it start, and removes it afterwards (ADR 0050).
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Creates a one-off run from the project's folder: with `--build`, or of a service that is not deployed.
+//! The part of `skep run` that reads the project's folder. It is needed with `--build`, and for a service that is not
+//! deployed yet.
 
 use bytes::Bytes;
 use skep_compose::Options;

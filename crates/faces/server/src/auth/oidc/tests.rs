@@ -1,4 +1,5 @@
-//! Sign-in at a stand-in on loopback, which answers as each provider's documentation says.
+//! Tests of single sign-on against a mock provider on loopback, which answers as each real provider's documentation
+//! says.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

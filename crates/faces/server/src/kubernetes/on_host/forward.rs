@@ -1,5 +1,5 @@
-//! port-forward: SPDY, by itself or inside a WebSocket. For each connection the client opens a stream for errors, and
-//! then one for data with the same request id.
+//! Serves `kubectl port-forward` on the pod's host. The protocol is SPDY, by itself or inside a WebSocket. For each
+//! connection the client opens a stream for errors, and then a stream for data with the same request id.
 
 use std::collections::BTreeMap;
 use std::future::ready;

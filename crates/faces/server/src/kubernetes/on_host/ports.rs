@@ -1,5 +1,5 @@
-//! Connections to the ports that an order names: for the API's proxy, and for the port-forward of the Python and
-//! JavaScript clients.
+//! Opens connections to a pod's ports on the pod's host. They serve the API's `proxy` subresource, and the port-forward
+//! of the Python and JavaScript clients.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

@@ -1,4 +1,5 @@
-//! Stops, starts and restarts a stack's services, looks for their newer images, and runs one-off commands.
+//! API routes that stop, start and restart a stack's services, look for newer images for them, and run one-off
+//! commands.
 
 use std::time::Duration;
 

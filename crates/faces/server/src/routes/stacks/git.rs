@@ -1,4 +1,4 @@
-//! Deploys from git, the following of a branch, and its webhook.
+//! API routes that deploy a stack from git and make it follow a branch, and the webhook that reports a push.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The settings and the list of a stack's previews. Each preview is a stack with all the other routes.
+//! API routes that configure and list a stack's previews. A preview is itself a stack, so all other stack routes work
+//! on it.
 
 use axum::Json;
 use axum::extract::State;

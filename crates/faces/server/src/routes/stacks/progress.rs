@@ -1,5 +1,5 @@
-//! The stream of one revision's progress. It adds two things to what the View says: the failed task's last lines, and
-//! the hosts' confirmation that they route to the new tasks.
+//! Streams the progress of a deploy to the client. Besides what the swarm's state says, the stream has a failed task's
+//! last log lines, and the hosts' confirmation that they route traffic to the new tasks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The URLs of services, the check of a new domain, and look-ups of names.
+//! API routes that list the URLs of services, check a new domain, and look up DNS names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

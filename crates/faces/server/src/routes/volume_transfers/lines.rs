@@ -1,4 +1,4 @@
-//! The answer to a copy: lines of progress, and a last line with the outcome.
+//! The streamed response to a request that copies a volume: lines of progress, and a last line with the outcome.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Directories of `RUN --mount=type=cache`: which one a step gets, and who may use it at the same time.
+//! Cache mounts (`RUN --mount=type=cache`): chooses the directory that a step gets, and locks it according to its
+//! sharing mode.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Gives one run of a container its AppArmor profile and its user namespace. Its execs get the same, so a container
-//! that an older release has started stays as it is.
+//! Applies the AppArmor profile and the user namespace when a container starts. Execs get the confinement that the
+//! running container has, so a container that an older release has started stays as it is.
 
 use std::fs;
 use std::io;

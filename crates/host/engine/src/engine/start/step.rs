@@ -1,5 +1,5 @@
-//! Runs a build step in a container that has no record on disk, no log and no events. The next daemon kills a process
-//! without a record, and removes what it has left.
+//! Runs a build step in a temporary container that has no record on disk, no log and no events. If the daemon dies
+//! meanwhile, the next daemon kills the process, because it has no record, and removes its leftovers.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Applies the values for one run of a container: secret variables, and the values and volumes of a Kubernetes pod.
+//! Applies the values that a container gets anew at each start: secret environment variables, and the variables and
+//! volumes of a Kubernetes pod.
 //!
 //! The variables and arguments are written only to the OCI bundle in the exec root, which no API shows.
 

@@ -1,4 +1,5 @@
-//! Real mounts, as root, in a directory whose name has every special character of mount options.
+//! Tests of overlay mounts. They make real mounts, as root, in a directory whose name has every special character of
+//! mount options.
 
 use std::path::PathBuf;
 

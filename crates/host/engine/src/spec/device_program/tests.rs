@@ -1,3 +1,5 @@
+//! Tests of the BPF program for device rules. A small interpreter runs the program as the kernel would.
+
 use serde_json::{Value, json};
 
 use super::*;

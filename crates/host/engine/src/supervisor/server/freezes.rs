@@ -1,6 +1,8 @@
-//! Freezes: cgroups that stay frozen until the daemon thaws them, a deadline passes, or the daemon's connection closes.
+//! Freezes containers' cgroups for the daemon, as for a backup. They stay frozen until the daemon thaws them, a
+//! deadline passes, or the daemon's connection closes.
 //!
-//! The supervisor makes both changes. If the daemon froze, it could do so after the deadline, and nobody would thaw.
+//! The supervisor does both the freezing and the thawing. If the daemon did the freezing, it could do so after the
+//! deadline had passed, and then nobody would thaw.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Leases: containers that may run only while the daemon extends their time. If no daemon does, for whatever reason,
-//! the supervisor kills them.
+//! Leases: deadlines after which the supervisor kills a container, unless the daemon has extended the deadline. So such
+//! a container also stops if its daemon has died or hangs.
 
 use std::time::Instant;
 

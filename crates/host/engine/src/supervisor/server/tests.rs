@@ -1,4 +1,5 @@
-//! A daemon that dies while a container is being started, and its successor.
+//! Tests of the supervisor when its daemon dies, for example while a container is being started, and a new daemon
+//! connects.
 
 use super::*;
 use crate::supervisor::protocol::{Freezer, Request};

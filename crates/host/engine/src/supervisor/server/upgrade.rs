@@ -1,5 +1,5 @@
-//! Upgrade in place: saves the state in a memory file, keeps all descriptors, and calls `execve`. The new program reads
-//! the state back.
+//! Upgrades the supervisor in place, so that its containers keep running. It saves its state in a memory file, keeps
+//! all descriptors open, and calls `execve`. The new program reads the state back.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};

@@ -1,5 +1,5 @@
-//! Remembers the folders of the host that Compose's containers can write to, beyond `docker compose down`. A deploy
-//! of that project from another machine would not see their data. The methods block.
+//! Remembers which host folders the containers of `docker compose` could write to, also after `docker compose down`.
+//! Without this record, a deploy of that project from another machine would not know of their data. The methods block.
 
 use skep_model::Labels;
 use skep_model::storage::is_system_path;

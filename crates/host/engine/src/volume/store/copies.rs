@@ -1,4 +1,5 @@
-//! Copies that are no volumes: those that are set aside, and those that arrive from another host. The methods block.
+//! Copies of volume data that containers cannot mount: old data that is set aside instead of deleted, and data that is
+//! arriving from another host. The methods block.
 //!
 //! Each copy is a directory like a volume's, so one rename makes it a volume or takes a volume away. A running
 //! container keeps the files that it has mounted, wherever they are moved.

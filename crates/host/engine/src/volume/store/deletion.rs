@@ -1,7 +1,7 @@
 //! Deletes the folders of volumes and their copies, but never the files of something that is mounted in them. The
 //! functions block.
 //!
-//! They read the table of mounts, because a bind mount of the same file system has the same device number.
+//! They find mounts in the mount table. Comparing device numbers would miss a bind mount of the same file system.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

@@ -1,11 +1,11 @@
-//! Volumes whose files are on a replicated device (ADR 0054). The caller mounts the device, and *offers* a folder of
-//! it, which is then bound on the volume's `_data`. The methods block.
+//! Volumes whose files are on a replicated DRBD device (ADR 0054). The caller mounts the device, and *offers* a folder
+//! on it to containers: that folder is then bind-mounted on the volume's `_data`. The methods block.
 //!
-//! A frozen device holds every read and write, so nothing here does either under a lock. The status of a mount's root
-//! and of its file system are in memory.
+//! A frozen device blocks every read and write, so this module never reads or writes the device under a lock. Asking
+//! for the status of the mount's root or of its file system is safe, because the kernel has both in memory.
 //!
-//! A container that has `/` or the data root gets copies of both mounts, which an unmount may not reach, and which keep
-//! the device open. The kernel drops them when their mount point is deleted.
+//! A container that mounts `/` or the data root gets copies of both mounts, which an unmount may not reach, and which
+//! keep the device open. The kernel drops them when their mount point is deleted.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Remembers the mounted disks on which tasks had folders of the host. After a reboot a disk may be missing, and a
-//! database would start empty on its mount point. The methods block.
+//! Remembers on which mounted disk each bind-mounted host folder of a task was. After a reboot that disk may be
+//! missing, and a database would then start empty on the bare mount point. The methods block.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

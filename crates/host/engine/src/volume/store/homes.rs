@@ -1,4 +1,5 @@
-//! Keeps what this host knows of its swarm's homes, and the containers that write. `model::volume::occupancy` decides.
+//! Keeps this host's list of *homes*, which says which node has the data of each service's volume, and tracks the
+//! containers that write to such data. `model::volume::occupancy` uses both to refuse a second writer.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,9 @@
-//! Replaces the files of a host's folder, in step with the empty volume that stands for it. The methods block.
+//! Replaces the files in a bind-mounted host folder, for example in a restore, and keeps the old files. The swarm
+//! tracks such a folder by an empty volume, which changes in step with the folder. The methods block.
 //!
-//! A copy of that volume that is set aside has its files in `.skep-aside-KEY/_data`, beside the folder, so that a
-//! rename puts them in place. A mount point cannot be renamed: its copies are inside it, and its entries move one by
-//! one. Each step can be repeated after a crash.
+//! A copy that is set aside, such as the old files or the files of a restore, is in `.skep-aside-KEY/_data`, beside the
+//! folder, so that one rename puts the copy in place. A mount point cannot be renamed, so its copies are kept inside
+//! it, and its entries move one by one. Each step can be repeated after a crash.
 
 use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};

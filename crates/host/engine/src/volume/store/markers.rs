@@ -1,4 +1,5 @@
-//! Markers: the file beside a volume's data that says which copy of a swarm's volume it is. The methods block.
+//! Reads and writes *markers*. A marker is a file beside a volume's data that says which copy of a swarm's volume this
+//! data is. The methods block.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Volumes of plugins. The plugin owns the data. This host keeps a description without a `_data` directory, so that a
-//! plugin's volume never becomes an empty local one while the plugin is away.
+//! Volumes that a volume plugin provides. The plugin owns the data. This host keeps only a description without a
+//! `_data` directory, so that the volume never turns into an empty local volume while the plugin is unavailable.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Keeps work away from a replicated volume whose device is frozen: it is *stalled*. No method blocks.
+//! Tracks which replicated volumes are *stalled*, meaning that their device is frozen, and makes new users wait for the
+//! thaw. No method blocks its thread.
 
 use std::time::Duration;
 

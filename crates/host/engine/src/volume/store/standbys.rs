@@ -1,8 +1,9 @@
-//! Standbys: copies of other hosts' volumes that no container can mount (ADR 0031). The methods block.
+//! Stores *standbys*: regularly updated copies of other hosts' volumes, which no container can mount (ADR 0031). The
+//! methods block.
 //!
-//! Each is a directory like a volume's in `volumes/.standby`. One file beside them records the last update of all, so
-//! that one rename commits the volumes of a group together. The caller fills `_data`, and keeps the journal that undoes
-//! an update which the file does not have.
+//! Each standby is a directory in `volumes/.standby`, laid out like a volume. One file beside them records the last
+//! update of every standby, so that one rename commits the volumes of a group together. The caller fills `_data`, and
+//! keeps the journal that undoes an update which was not committed.
 
 use std::collections::BTreeMap;
 use std::fs;

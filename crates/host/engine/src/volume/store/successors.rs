@@ -1,7 +1,7 @@
 //! Hands an anonymous volume of `docker compose up` over to the named volume that a deploy has in its place.
 //!
 //! Only the container knows the service and the path of such a volume, and `docker compose down` removes it. So a note
-//! under the successor's name has the name of the anonymous volume that Compose used last. The methods block.
+//! is stored under the name of the future volume. It says which anonymous volume Compose used last. The methods block.
 
 use std::fs;
 

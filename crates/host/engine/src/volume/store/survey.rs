@@ -1,4 +1,4 @@
-//! The state of all named volumes and their copies, as it is on the disk now, and the signal that it has changed.
+//! Lists all named volumes and their copies as they are on disk now, and notifies subscribers when that list changes.
 
 use std::collections::BTreeSet;
 

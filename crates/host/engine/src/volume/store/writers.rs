@@ -1,4 +1,5 @@
-//! Writers of a volume, and the seal that keeps new ones out while the volume is moved to another host.
+//! Tracks which containers write to a volume, and *seals* a volume against new writers while it is moved to another
+//! host.
 //!
 //! A writer is admitted and recorded under one lock. So a caller that has sealed a volume and then finds no writer
 //! knows that nothing will write to it.

@@ -1,4 +1,4 @@
-//! Lists the tags of a repository. Some have hundreds of thousands.
+//! Lists the tags of a repository in a registry. Some repositories have hundreds of thousands of tags.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The journal's folder: its lock, its parts, and the order in which they are removed.
+//! The folder that holds the undo journal of a copy: its lock, the files in it, and the order in which they are
+//! removed.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;

@@ -1,4 +1,4 @@
-//! Recovery after an update that did not reach its end: makes the journal's records true again.
+//! Rolls back an interrupted update of a copy, by restoring each state that the undo journal has recorded.
 
 use std::fs::File;
 use std::io::ErrorKind;

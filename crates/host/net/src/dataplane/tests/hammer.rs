@@ -1,4 +1,4 @@
-//! Thousands of swaps under load: no connection may fail.
+//! Stress tests: backends are swapped thousands of times and daemons restart under load, and no connection may fail.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Overlays with IPv6, where each endpoint has an IPv6 address that follows from its IPv4 address.
+//! Tests of overlays with IPv6, where each endpoint has an IPv6 address that follows from its IPv4 address.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};

@@ -1,4 +1,4 @@
-//! The host's own network has the same addresses as the ingress network, and neither hides the other.
+//! Tests of a host whose LAN has the same addresses as the ingress network. Both networks must stay reachable.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Networks with many services, whose balancers are maps.
+//! Tests of networks with many services, whose balancers are maps.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};

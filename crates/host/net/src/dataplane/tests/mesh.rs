@@ -1,4 +1,4 @@
-//! Published ports on every host, from outside and from the hosts themselves.
+//! Tests of published ports on every host, from outside and from the hosts themselves.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};

@@ -1,4 +1,5 @@
-//! Whole hosts in namespaces: an underlay switch, hosts with data planes, containers, an outside client.
+//! Tests of the data plane on whole hosts that are made of network namespaces: a switch, hosts with containers, and an
+//! outside client.
 
 mod encrypted;
 mod hammer;

@@ -1,4 +1,4 @@
-//! Containers of two hosts on one overlay, and connections to services' addresses.
+//! Tests of containers of two hosts on one overlay, and connections to services' addresses.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};

@@ -1,4 +1,4 @@
-//! Changes by other programs are undone, and nothing else changes.
+//! Tests that changes by other programs are undone, and nothing else changes.
 
 use skep_model::plan::{Backend, HostPlan, MeshPort};
 use skep_model::service::Protocol;

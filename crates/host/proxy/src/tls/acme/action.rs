@@ -1,4 +1,4 @@
-//! The two changes that a DNS provider makes to the record of a challenge.
+//! The two actions that a DNS provider performs for an ACME challenge: adding its TXT record, and removing it.
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Action {

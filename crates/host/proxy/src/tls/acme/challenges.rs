@@ -1,4 +1,5 @@
-//! Proves the names of an order: chooses each one's challenge, presents the answers, and waits for the verdict.
+//! Proves to an ACME server that we control the domain names of an order: chooses a challenge for each name, presents
+//! the answers, and waits for the verdict.
 
 use std::net::IpAddr;
 

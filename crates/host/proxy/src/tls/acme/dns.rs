@@ -1,4 +1,5 @@
-//! The DNS challenge: sets its record where the CNAMEs lead, and waits until the zone's name servers have it.
+//! ACME's DNS challenge: follows CNAMEs to the right name, sets the TXT record there, and waits until the zone's name
+//! servers have it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Waits for an ACME server to work an order off.
+//! Polls an ACME server until it has processed a certificate order.
 //!
 //! The library's own polling ends at the first error, and at a `Retry-After` beyond its deadline. ZeroSSL gives both
 //! for orders that end well, and may take many minutes.

@@ -1,4 +1,5 @@
-//! Orders at a stand-in for an ACME server, and DNS challenges at BIND and at a stand-in for Cloudflare's API.
+//! Tests of certificate orders against a mock ACME server, and of DNS challenges against BIND and a mock of
+//! Cloudflare's API.
 
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};

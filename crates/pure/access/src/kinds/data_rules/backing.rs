@@ -1,4 +1,4 @@
-//! Finds the storage behind a path in a container.
+//! Finds the storage behind a path in a container, such as a volume or a folder of the host.
 
 use skep_model::path::clean;
 use skep_model::pod_setup::Medium;

@@ -1,4 +1,4 @@
-//! The swarm's services before and after a write.
+//! The input of the data-loss checks: the swarm's services as they are before a write, and as they would be after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

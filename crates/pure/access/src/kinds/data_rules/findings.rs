@@ -1,4 +1,5 @@
-//! Collects the refusals of a write, and the sentences on its effects.
+//! Collects the results of the data-loss checks: the reasons to refuse a write, and the sentences that tell the user
+//! what it does to data.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The one check that keeps a write from costing data (ADR 0057). It compares the swarm before and after the write,
-//! whichever command or API made it, and asks four questions:
+//! The data-loss checks, which every write passes (ADR 0057). They compare the swarm before and after the write,
+//! whichever command or API made it, and ask four questions:
 //!
 //! | question | file |
 //! |---|---|

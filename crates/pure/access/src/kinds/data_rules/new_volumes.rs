@@ -1,4 +1,5 @@
-//! Names the volumes of a revision that start empty while the swarm has data that may be meant.
+//! Warns when a deploy starts a volume empty although existing data may have been meant, such as a volume of the same
+//! stack that is no longer mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
-//! A volume belongs to the stack that declares it, and another stack writes to it by `external` or by consent.
-//! Without this rule, staging from production's files would migrate production's data.
+//! Keeps one stack from writing to the volumes of another stack by accident.
+//!
+//! A volume belongs to the stack that declares it. Another stack may write to the volume only if it marks it
+//! `external`, or if the user consents. Without this rule, a staging stack deployed from production's files would
+//! migrate production's data.
 
 use skep_model::STACK_LABEL;
 use skep_model::service::ServiceSpec;

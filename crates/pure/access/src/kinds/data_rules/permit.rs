@@ -1,4 +1,4 @@
-//! The consent to give something up, in the form that each client can give.
+//! A user's consent to a write that gives data up. Depending on the client, the consent comes as a flag or as a label.
 
 use skep_model::service::ServiceSpec;
 use skep_model::volume::mounts::LEAVE_LABEL;

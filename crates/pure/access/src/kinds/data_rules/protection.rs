@@ -1,5 +1,7 @@
-//! The check of backup policies finds a write that weakens one. A new label is its user's word. A return to labels
-//! that the service had earlier is more often the side effect of a rollback or of an old clone.
+//! Finds a write that weakens the backup policy of a volume.
+//!
+//! A new label counts as the user's decision. A return to labels that the service had earlier is more often the side
+//! effect of a rollback, or of a deploy from an old clone.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The check of readers finds the paths in a service's containers that a write would part from their data.
+//! Finds the paths in a service's containers that would no longer lead to their data after a write, for example because
+//! a mount was removed.
 
 use std::collections::BTreeSet;
 

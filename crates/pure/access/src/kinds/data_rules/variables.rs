@@ -1,5 +1,7 @@
-//! The check of variables finds those that lose their value. A deploy from a clone without `.env`, or from a shell
-//! without its exports, would otherwise empty passwords and bring defaults back.
+//! Finds the environment variables that would lose their value in a deploy.
+//!
+//! Without this check, a deploy from a clone without `.env`, or from a shell without its exports, would empty passwords
+//! and bring defaults back.
 
 use skep_model::mask::secret_in_variable;
 use skep_model::service::ServiceSpec;

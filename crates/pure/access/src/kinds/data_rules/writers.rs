@@ -1,4 +1,5 @@
-//! The check of writers refuses a write that adds a second server to the files of another.
+//! Refuses a write that would run a second server on files that another server already writes to, such as two databases
+//! on one volume.
 
 use std::time::Duration;
 

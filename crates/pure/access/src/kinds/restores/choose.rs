@@ -1,7 +1,7 @@
 //! Chooses the snapshots of a restore from the listings of the repositories.
 //!
-//! The volumes of one backup have the same *moment*. A restore in place takes a moment whole or not at all: a database
-//! does not start with its log from another moment.
+//! The volumes of one backup were saved at the same moment. A restore in place takes all volumes from one moment, or
+//! none, because a database does not start with its log from another moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

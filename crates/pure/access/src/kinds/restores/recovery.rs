@@ -1,4 +1,4 @@
-//! Chooses the snapshots with which a lost swarm comes back.
+//! Chooses the snapshots from which a lost swarm is recovered: a snapshot of its state, and a snapshot of each volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

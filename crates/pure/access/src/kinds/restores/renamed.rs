@@ -1,4 +1,5 @@
-//! Counts the snapshots from before a rename as those of the renamed volume. The target has them under its former name.
+//! Finds the snapshots that a volume got before it was renamed. The backup target stores them under the volume's former
+//! name.
 
 use std::collections::BTreeMap;
 

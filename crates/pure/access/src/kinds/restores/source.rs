@@ -1,4 +1,5 @@
-//! Decides how a snapshot becomes a volume's data: as its files, as those of a host's folder, or by loading a dump.
+//! Decides how a snapshot is restored: as the files of a volume, as the files of a host's folder, or by loading a
+//! database dump.
 
 use skep_model::backup::policy::{self, CONSISTENCY_LABEL, DUMP, LOAD_LABEL};
 use skep_model::backup::{Load, Loader, Policy, Restoration, Snapshot};

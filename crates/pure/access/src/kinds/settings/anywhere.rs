@@ -1,4 +1,5 @@
-//! Creates and removes the tunnel's keys together with the setting `network.anywhere`.
+//! Creates the keys of the tunnel between hosts when the setting `network.anywhere` is switched on, and removes them
+//! when it is switched off.
 
 use skep_model::anywhere::{HOSTS_VNI, TunnelKeys};
 use skep_model::kernel;

@@ -1,4 +1,5 @@
-//! Creates and removes the keys of all overlays together with the setting `network.encryption`.
+//! Creates the encryption keys of all overlays when the setting `network.encryption` is switched on, and removes them
+//! when it is switched off.
 
 use skep_model::encryption::{ALWAYS, OFF, OverlayEncryption};
 use skep_model::network::NetworkKeys;

@@ -1,5 +1,5 @@
-//! Creates the pods' network and the key of service accounts together with the setting `kubernetes.enabled`. Both stay
-//! when it is switched off, because workloads go on running.
+//! Creates the pod network and the signing key for service accounts when the setting `kubernetes.enabled` is switched
+//! on. Both stay when the setting is switched off, because workloads go on running.
 
 use skep_model::kubernetes::POD_NETWORK;
 use skep_model::kubernetes::rbac::AccountKey;

@@ -1,4 +1,5 @@
-//! Refuses a revision that the leader could not write: a name or port that is taken, or gates that never open.
+//! Refuses a deploy that the leader could never finish: a name or port is already taken, or a `depends_on` condition
+//! can never be met.
 
 use std::collections::{BTreeMap, BTreeSet};
 

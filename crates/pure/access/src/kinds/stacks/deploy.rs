@@ -1,4 +1,4 @@
-//! Turns the wish of a stack's files into a revision.
+//! Admits a deploy: turns the stack that the Compose files describe into a new revision.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
-//! Keeps users and the leader from overwriting each other's changes to a stack's services. The writes of both carry the
-//! stack's resource, so the later one is refused, and decided again.
+//! Optimistic locking between users and the leader, so that neither overwrites the other's changes to a stack's
+//! services.
+//!
+//! Both include the stack's resource in their writes. So the later of two concurrent writes is refused, and is decided
+//! again.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Gives a service the newer image that the leader has found: as a revision of its stack, or else as an update.
+//! Installs a newer image that the leader has found for a service. A service of `skep deploy` gets the image in a new
+//! revision of its stack, and any other service is updated directly.
 
 use std::collections::BTreeSet;
 

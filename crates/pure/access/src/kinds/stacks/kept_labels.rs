@@ -1,4 +1,5 @@
-//! A domain or a schedule that was set by hand stays until the file changes that label, as a scaled count does.
+//! Keeps the labels for domains and schedules that a user set by hand through later deploys. Like a replica count from
+//! `docker service scale`, such a label stays until the Compose file changes it.
 
 use std::collections::BTreeMap;
 

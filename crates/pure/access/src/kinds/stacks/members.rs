@@ -1,5 +1,7 @@
-//! Joins the services of a deploy into pods. Until then each container is a service of its own, and so gets its image,
-//! secrets and files like any other.
+//! Joins the services of a deploy into pods, which are tasks with several containers.
+//!
+//! Up to this step each container is treated as a separate service, so that it gets its image, secrets and files in the
+//! usual way.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Deploys, rolls back and removes stacks, and sets new versions of secrets and configs (ADR 0032).
+//! Admits deploys, rollbacks and removals of stacks, and new versions of secrets and configs (ADR 0032).
 //!
 //! The leader writes a service's spec if, and only if, it differs from the wanted revision's. So every decision is made
 //! here: pins ([`images`]), versions ([`uploads`]), and which tasks run again ([`reruns`]). All checks pass before the

@@ -1,7 +1,8 @@
-//! Makes a one-off run: a copy of a service with another command, where the service's data is (ADR 0050).
+//! Admits a one-off run (`skep run`): a copy of a service that runs another command, on the node that has the service's
+//! data (ADR 0050).
 //!
-//! It has the service's privileges, because whoever may run it may also enter the service's tasks. An operator's
-//! command and variables must add none.
+//! The run has the service's privileges, because whoever may start it may also open a shell in the service's tasks. An
+//! operator's command and variables must not add a privilege.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Chooses the order of updates and rollbacks where the file names none.
+//! Chooses between `start-first` and `stop-first` for updates and rollbacks, when the Compose file sets no order.
 
 use skep_model::overlap;
 use skep_model::service::UpdateOrder;

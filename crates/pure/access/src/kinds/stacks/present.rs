@@ -1,4 +1,4 @@
-//! A stack as a request finds it.
+//! Reads the present state of a stack at the start of a request, and checks that the caller may change the stack.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Has the leader remove a stack. A stack of `docker stack deploy` gets a resource for just that.
+//! Admits the removal of a stack, which the leader then carries out. A stack from `docker stack deploy` has no record
+//! in the store, so it gets a record just for its removal.
 
 use skep_model::resource::Resource;
 use skep_model::stack::Stack;

@@ -1,4 +1,5 @@
-//! Decides which services get new tasks though their spec is the same, by raising its `force_update`.
+//! Decides which services of a deploy need new tasks although their spec is unchanged. It raises their `force_update`
+//! counter.
 
 use std::collections::{BTreeMap, BTreeSet};
 

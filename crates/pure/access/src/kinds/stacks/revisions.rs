@@ -1,4 +1,5 @@
-//! Makes a checked content the wanted revision, unless nothing would change.
+//! The last step of admitting a deploy: stores the checked services as a new revision for the leader to roll out,
+//! unless nothing would change.
 
 use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};

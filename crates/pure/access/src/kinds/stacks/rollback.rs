@@ -1,5 +1,7 @@
-//! Makes a new revision with the content of an earlier one. It is checked like a deploy, because that content may have
-//! a privilege that an admin has taken away since.
+//! Rolls a stack back by making a new revision with the content of an earlier revision.
+//!
+//! The rollback is checked like a deploy, because the old content may have a privilege that an admin has since taken
+//! away.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Sets new content for a secret or config, and moves the services that use its plain name to it. Jobs stay as they
-//! are, because a write would run them again.
+//! Rotates a secret or config: stores new content as a new version, and updates the services that use the name without
+//! a version number. Jobs are not updated, because that would run them again.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The steps that every spec of a new revision goes through, from a file or from an older revision.
+//! The checks and adjustments for each service spec in a new revision, whether the spec comes from a Compose file or
+//! from an older revision.
 
 use skep_model::extras::keep_equivalent_template;
 use skep_model::service::{Mode, ServiceSpec};

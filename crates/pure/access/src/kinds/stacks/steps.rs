@@ -1,4 +1,4 @@
-//! Cuts the writes of one intent into batches that fit a log entry.
+//! Splits the changes of one request into several batches, so that each batch fits into one entry of the Raft log.
 
 use skep_model::MAX_BATCH_BYTES;
 use skep_store::{Batch, Format, ObjectKey, View};

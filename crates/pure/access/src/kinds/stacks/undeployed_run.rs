@@ -1,4 +1,5 @@
-//! Makes a one-off run from a project's files: of a service in a profile, or with a new build (ADR 0050).
+//! Admits a one-off run (`skep run`) that needs the project's files, because the service is in a profile or has a new
+//! build (ADR 0050).
 //!
 //! The services are authorized as in a deploy, but no revision is made, and no deployed service may notice the run.
 

@@ -1,4 +1,5 @@
-//! Changes a stack's variables (ADR 0051). Such a change releases nothing else, and runs no job.
+//! Changes the variables that the swarm stores for a stack (ADR 0051). Such a change deploys nothing else, and runs no
+//! job.
 
 use std::collections::BTreeSet;
 

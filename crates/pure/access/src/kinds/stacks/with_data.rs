@@ -1,4 +1,5 @@
-//! Finds the data to which a rollback returns: the backup that a later deploy took of the revision's data (ADR 0043).
+//! Finds the snapshots for a rollback that also restores data. They are in the backup that a later deploy took before
+//! it changed the data of the wanted revision (ADR 0043).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Refuses a revision whose tasks would wait for a plain container that writes to their data (ADR 0022).
+//! Refuses a deploy if a plain container (`docker run`) writes to the data of its services, because the new tasks would
+//! wait for that container (ADR 0022).
 
 use std::collections::BTreeMap;
 

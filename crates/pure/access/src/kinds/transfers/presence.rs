@@ -1,4 +1,4 @@
-//! Finds the nodes that have a volume's data, and the services that mount its name.
+//! Finds the nodes that have a volume's data, and the services that mount the volume.
 
 use skep_model::NodeId;
 use skep_model::service::ServiceSpec;

@@ -1,4 +1,4 @@
-//! Pods on a host that has been off.
+//! Tests of which pods start again after their host has rebooted.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Reports why a task's health check fails, and paces these reports.
+//! Reports to the leader why a task's health check fails, and limits the rate of these reports.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Connects a task's machine to that of its pod, and paces the pod's reports.
+//! Connects the state machine of a task to the state machine of its pod, and limits the rate of the pod's status
+//! reports.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A move's target, driven by hand.
+//! Tests of the state machine that receives a volume in a move. The tests supply every event themselves.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The rules of the module, for every state of the kernel under every order.
+//! Tests that a host keeps the safety rules of replicated volumes, for every state of DRBD under every order of the
+//! leader.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! A standby's host, driven by hand. Each event comes a second after the one before.
+//! Tests of the state machine that updates standby copies. The tests supply the events, one second apart.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Finds the hosts whose balancers and proxies do not yet follow the state at some index of the log.
+//! Finds the hosts whose load balancers and proxies have not yet applied the state up to a given index of the Raft log.
 
 use std::collections::BTreeMap;
 

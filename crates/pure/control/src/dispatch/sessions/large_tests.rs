@@ -1,4 +1,5 @@
-//! Sessions in a large swarm.
+//! Tests of sessions in a large swarm: a change is sent only to the nodes that it concerns, and heartbeats become
+//! rarer.
 
 use skep_model::ServiceId;
 use skep_model::node::{Availability, BUILDER_LABEL, ManagerInfo};

@@ -1,3 +1,5 @@
+//! Tests of the leader's sessions: what each node is sent, and when a silent node is marked as down.
+
 use skep_model::node::LEFT_THE_SWARM;
 
 use super::*;

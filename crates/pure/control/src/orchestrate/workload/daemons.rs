@@ -1,4 +1,4 @@
-//! Updates the pods of a DaemonSet. Which nodes have one is decided as for any global service.
+//! The rolling update of a `DaemonSet`'s pods. The nodes that get a pod are chosen as for any global service.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Runs a Job, or the runs of a CronJob. Until a job has ended, its tasks are its only count, so even those that a user
-//! has deleted stay in the store. Then its record has the numbers.
+//! Runs a Kubernetes Job, or the runs of a `CronJob`.
+//!
+//! While a job runs, its successes and failures are counted from its tasks, so even tasks that a user has deleted stay
+//! in the store. When the job has ended, the counts are kept in its record.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The rules for services of Kubernetes objects, in place of Docker's restart policy and update.
+//! The orchestrators for Kubernetes workloads. They take the place of Docker's restart policy and rolling update.
 //!
-//! [`replicas`], [`ordinals`] and [`daemons`] choose the pods that last, and [`rollout`] records how far they are.
-//! [`jobs`] runs pods to their end. [`orphans`] looks after those that nothing replaces. Slots, fences and schedules
-//! are those of all services.
+//! [`replicas`] handles Deployments, [`ordinals`] `StatefulSets` and [`daemons`] `DaemonSets`, and [`rollout`] records
+//! their progress. [`jobs`] runs pods to completion, and [`orphans`] handles the pods of deleted workloads. Slots,
+//! fencing and schedules work as for all other services.
 
 mod daemons;
 mod failures;

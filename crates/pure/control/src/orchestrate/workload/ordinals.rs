@@ -1,5 +1,7 @@
-//! Pods with fixed names, as of a StatefulSet. Each is made as a prepared task, so that its slot is never empty and its
-//! volumes keep their user. It may start only when no earlier task of the slot can still run.
+//! The orchestrator for pods with fixed names, such as a `StatefulSet`'s pods.
+//!
+//! Each pod is first created as a task that is prepared but not started, so that its slot is never empty and its
+//! volumes stay in use. It may start only when no earlier task of the slot can still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The pods of a deleted workload. They run on in its service, which keeps their names and their storage from other
-//! pods, and none is replaced.
+//! Handles the pods that outlive their deleted workload. They keep running in the workload's service, so that no other
+//! pod takes their names or storage, but they are not replaced when they end.
 
 use skep_model::service::Service;
 use skep_model::task::TaskState;

@@ -1,5 +1,7 @@
-//! Interchangeable pods, as of a Deployment. A rollout keeps two bounds: at most `replicas + surge` pods are wanted.
-//! It stops no pod that is needed for `replicas - unavailable` available ones. A bad template therefore stalls.
+//! The orchestrator for interchangeable pods, such as a Deployment's pods.
+//!
+//! A rollout keeps two bounds: it wants at most `replicas + surge` pods, and it stops no pod that is needed to have
+//! `replicas - unavailable` pods available. So the rollout of a bad template stalls.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

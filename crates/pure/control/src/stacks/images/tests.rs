@@ -1,3 +1,5 @@
+//! Tests of fetching images before a deploy, and of keeping a second copy of images that are in no registry.
+
 use skep_model::images::ImageState;
 use skep_model::secret::SecretBytes;
 use skep_model::service::{Mode, ServiceSpec};

@@ -1,4 +1,4 @@
-//! Deploys of services with automation.
+//! Tests of deploys of services that have a canary, a schedule or automatic image updates.
 
 use super::*;
 use crate::tests::automation::images::{HOURLY, pushed};

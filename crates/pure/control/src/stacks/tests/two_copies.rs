@@ -1,4 +1,4 @@
-//! Deploys that convert a volume to two copies.
+//! Tests of deploys that turn a volume into a replicated volume with two copies.
 
 use skep_model::volume::replication::labels::{COPIES_LABEL, MIN_COPIES_LABEL};
 use skep_model::volume::replication::{DrbdSupport, Replication};

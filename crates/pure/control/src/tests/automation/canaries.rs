@@ -1,4 +1,4 @@
-//! Trials of a new template.
+//! Tests of canary releases: when a new template passes its trial, and when it is rolled back.
 
 use skep_model::load::{Attempts, Comparison, Reading, RequestLoad};
 use skep_model::service::{EndpointSpec, PortConfig, UpdateState};

@@ -1,4 +1,4 @@
-//! The steps of an image update. The tests play the registry and the leader's loop.
+//! Tests of automatic image updates. The tests stand in for the registry and for the leader's loop.
 
 use super::*;
 use crate::automation::images::{Found, Step, after_look, after_outage, content, is_news, next};

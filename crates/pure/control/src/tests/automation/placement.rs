@@ -1,4 +1,4 @@
-//! Rebalancing, affinity and priority.
+//! Tests of rebalancing, affinity and priority.
 
 use skep_model::node::Availability;
 use skep_model::service::UpdateOrder;

@@ -1,4 +1,4 @@
-//! Services whose count follows the hosts' readings.
+//! Tests of autoscaling: a service's number of tasks follows the load that the hosts report.
 
 use skep_model::automation::scale::Obstacle;
 use skep_model::load::{READING_PERIOD, Reading, RequestLoad};

@@ -1,4 +1,4 @@
-//! Services that run by a schedule.
+//! Tests of scheduled services: overlapping runs, deadlines, timeouts and changes of leader.
 
 use skep_model::automation::cron::Run;
 use skep_model::automation::cron::RunState::{self, Failed, Missed, Replaced, Running, Skipped, Succeeded};

@@ -1,4 +1,5 @@
-//! Keeps each history in line with the volume's labels and with the target.
+//! Keeps each volume's backup history, including its schedule, in line with the volume's labels and with the backup
+//! target.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Working copies of the histories, in which the results of runs are noted.
+//! Editable copies of the volumes' backup histories, in which one decision of the leader records the results of backup
+//! runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Runs a service for each restore that loads a dump, for as long as its host has that job (ADR 0043).
+//! Runs a temporary database service for each restore that loads a dump, until the host has finished that restore job
+//! (ADR 0043).
 
 use std::collections::BTreeSet;
 

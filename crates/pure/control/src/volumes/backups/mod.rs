@@ -1,4 +1,5 @@
-//! Backups, restores and the upkeep of repositories (ADR 0030).
+//! The leader's side of backups, restores and the maintenance (upkeep) of backup repositories (ADR 0030). Each such
+//! operation is a *run*, which covers one or more volumes.
 //!
 //! ```text
 //!   schedule --makes--> run: Waiting --save, restore, upkeep--> parts on nodes --progress--> Ended --> histories

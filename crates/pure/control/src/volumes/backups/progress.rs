@@ -1,4 +1,5 @@
-//! Follows the hosts' reports of a run that is under way: ends its parts, and steps it through its stages.
+//! Advances a backup or restore run by the hosts' reports: records the result of each volume, and moves the run through
+//! its stages.
 
 use std::collections::BTreeSet;
 

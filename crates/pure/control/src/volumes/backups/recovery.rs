@@ -1,5 +1,6 @@
-//! Makes a run of each step of a recovery, and repeats one that has failed. The record has the progress, so a restart
-//! of the daemon costs only the steps that were under way.
+//! Drives the recovery of a lost swarm: starts a restore for each step, and retries a step that has failed.
+//!
+//! The progress is stored, so a restart of the daemon repeats only the steps that were under way.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Finds the volumes whose last backup is of an earlier release of their application.
 //!
-//! A recovery joins the last saved state with each volume's last snapshot. If the state has a newer release, its
-//! migration counts as done, and the new code meets the old schema. So the state is not saved without such volumes.
+//! A recovery combines the last saved swarm state with each volume's last snapshot. If the state had a newer release
+//! than the snapshot, the release's migration would count as done, and the new code would meet the old schema. So the
+//! state is saved only together with a new backup of such volumes.
 
 use std::collections::BTreeSet;
 

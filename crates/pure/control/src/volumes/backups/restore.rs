@@ -1,4 +1,5 @@
-//! Restores: each volume is restored beside its data, and when all copies are whole they take its place together.
+//! Runs a restore. Each volume is first restored into a copy beside its present data. When all copies are complete,
+//! they replace the data together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Working copies of the runs, and all else that a decision about them reads and changes.
+//! Editable copies of the backup and restore runs, and of the other records that the leader reads and changes while it
+//! decides about them.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Begins a backup: gives each volume's home its job, and a manager that of the swarm's state.
+//! Starts a backup run: gives a job to the node that holds each volume, and gives the job of saving the swarm's state
+//! to a manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Makes the runs that schedules call for. Due times that were missed together get one run.
+//! Creates the backup runs that schedules call for. If several due times were missed, a single run makes up for all of
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Follows each good backup with the upkeep of its repository: a test restore now and then, and retention.
+//! Maintains a backup repository after each successful backup: runs a test restore when one is due, and removes old
+//! snapshots by the retention policy.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The move of a replicated volume. Its target gets the second copy, and the two then change roles, so the last round
-//! copies nothing.
+//! Moves a replicated volume. The target node first gets the second copy, and the two copies then swap roles, so
+//! nothing has to be copied while the tasks are stopped.
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;

@@ -1,4 +1,4 @@
-//! Steps a move that is under way to its next phase, or ends it.
+//! Advances a volume move that is under way to its next phase, or ends it.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Makes a pair of a block copy that the record does not have: one that a user or a conversion has chosen as the data,
-//! or one that is newer than the swarm's restored state. It also follows a copy whose host has joined again.
+//! Starts replication from a block copy that the volume's record does not list. A user or a conversion may have chosen
+//! that copy as the data, or it may be newer than a restored swarm state.
+//!
+//! The module also finds a copy again after its host has left and rejoined the swarm.
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;

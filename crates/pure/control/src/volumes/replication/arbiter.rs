@@ -1,4 +1,5 @@
-//! Chooses the copy that goes on after a failure. Time only decides among copies that both have every write.
+//! Chooses which copy of a replicated volume continues after a failure. Timeouts decide only between copies that both
+//! have every write.
 //!
 //! A report counts if the host has disconnected in this epoch. From then on nothing reaches its disk but through
 //! itself, so the report stays true.

@@ -1,5 +1,7 @@
-//! Converts a volume from a folder to a block device, and back. The home copies the files as in a move: first while
-//! the tasks run, and the rest while they are stopped. One change then makes the new copy the data.
+//! Converts a volume from a folder to a replicated block device, and back.
+//!
+//! The volume's node copies the files as in a move: most of them while the tasks run, and the rest while the tasks are
+//! stopped. One change in the store then makes the new copy the volume's data.
 
 use skep_access::block_copies::unfit_for_copies;
 use skep_model::size::format_bytes;

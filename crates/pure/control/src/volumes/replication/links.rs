@@ -1,4 +1,4 @@
-//! Gives a pair of copies its addresses, its port and its secret.
+//! Chooses the addresses, the port and the shared secret of the DRBD connection between a volume's two copies.
 
 use std::collections::BTreeSet;
 

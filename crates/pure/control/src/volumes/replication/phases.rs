@@ -1,4 +1,4 @@
-//! Steps a pair of copies through its phases.
+//! The state machine of a replicated volume's two copies.
 //!
 //! ```text
 //!   Alone --> CatchingUp --> InSync <--> Growing, HandingOver

@@ -1,4 +1,4 @@
-//! Decides which node has a volume's second copy.
+//! Chooses the node for the second copy of a replicated volume.
 
 use std::time::Duration;
 

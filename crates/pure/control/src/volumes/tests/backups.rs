@@ -1,4 +1,4 @@
-//! Schedules, stages and upkeep of backups.
+//! Tests of backups: their schedules, their stages, and the maintenance of repositories.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The volumes of a host in the tests.
+//! A fake disk that holds a host's volumes in the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Homes of two kinds of storage that Compose files have: a folder of the host, and a volume of several replicas.
+//! Tests of placement for two cases from Compose files: services that share a bind mount, and replicas that share a
+//! volume.
 
 use skep_model::node::Availability;
 use skep_model::task::MountKind;

@@ -1,4 +1,4 @@
-//! A task goes to its data, or waits for it.
+//! Tests that a task runs on the node that has its volume, or waits for that node.
 
 use skep_model::volume::mounts::SCOPE_LABEL;
 use skep_model::volume::{Home, Origin, SetAsideCopy};

@@ -1,4 +1,4 @@
-//! Data follows its tasks, and any failure leaves one whole copy in use.
+//! Tests of volume moves: the data follows its tasks, and after any failure one complete copy is in use.
 
 use skep_model::STACK_LABEL;
 use skep_model::node::Availability;

@@ -1,4 +1,4 @@
-//! The day for which a removed volume is kept.
+//! Tests that a removed volume is kept for a day, and is then deleted.
 
 use skep_model::volume::{SetAsideCopy, Volume};
 

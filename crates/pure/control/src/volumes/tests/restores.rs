@@ -1,4 +1,4 @@
-//! Restores in place, on another node and before the first deploy.
+//! Tests of restores: in place, on another node, and before the first deploy.
 
 use skep_model::backup::{BackupRun, Job, JobResult, JobState, Restoration, Work};
 use skep_model::resource::Resource;

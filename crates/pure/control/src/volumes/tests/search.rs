@@ -1,4 +1,4 @@
-//! No task starts empty, or on an older copy, while a node has its data.
+//! Tests that no task starts empty, or on an older copy, while a node has its data.
 
 use skep_model::node::Availability;
 use skep_model::task::MountKind;

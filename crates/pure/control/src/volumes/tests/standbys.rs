@@ -1,4 +1,4 @@
-//! The choice of a standby's node, and automatic promotion.
+//! Tests of standby copies: the choice of their node, and their automatic promotion.
 
 use std::time::Duration;
 

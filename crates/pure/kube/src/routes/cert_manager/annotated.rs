@@ -1,4 +1,5 @@
-//! Keeps a Certificate for each Secret of an Ingress or a Gateway whose annotation names an issuer.
+//! Creates and maintains a Certificate for each TLS Secret of an Ingress or Gateway that has cert-manager's issuer
+//! annotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Certificate.
+//! cert-manager's kind Certificate, which asks for a TLS certificate in a Secret.
 
 use serde_json::{Value, json};
 use skep_control::certificates::issuers::is_for_admins;

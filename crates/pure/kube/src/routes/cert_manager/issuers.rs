@@ -1,4 +1,4 @@
-//! Issuer and ClusterIssuer.
+//! cert-manager's kinds Issuer and `ClusterIssuer`, which say who signs certificates.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;

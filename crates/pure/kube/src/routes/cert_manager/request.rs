@@ -1,4 +1,4 @@
-//! Compiles the spec of a Certificate.
+//! Compiles the spec of a cert-manager Certificate to the request that the leader signs or orders.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Stores a Certificate's request, and writes what the leader has granted to its Secret.
+//! Stores the request of a cert-manager Certificate, and writes the issued certificate to the Certificate's Secret.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};

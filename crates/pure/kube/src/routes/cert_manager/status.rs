@@ -1,4 +1,4 @@
-//! The conditions of issuers and Certificates.
+//! Computes the status conditions of cert-manager's issuers and Certificates.
 
 use serde_json::{Value, json};
 use skep_control::certificates::{issuers, requests};

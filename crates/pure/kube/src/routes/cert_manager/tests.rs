@@ -1,3 +1,5 @@
+//! Tests of cert-manager's kinds: when a Certificate is signed and ready, and who may use an issuer.
+
 use std::time::Duration;
 
 use serde_json::{Value, json};

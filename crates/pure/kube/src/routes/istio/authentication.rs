@@ -1,4 +1,4 @@
-//! PeerAuthentication. `STRICT` keeps out all callers that have no identity.
+//! Istio's kind `PeerAuthentication`. The mode `STRICT` refuses all callers without a mutual TLS identity.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

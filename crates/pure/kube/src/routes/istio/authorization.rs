@@ -1,4 +1,5 @@
-//! AuthorizationPolicy. A condition that is not understood refuses the object, since the rule would match more.
+//! Istio's kind `AuthorizationPolicy`. A policy with an unsupported condition is refused, because without the condition
+//! its rule would match more requests.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Istio's Gateway. It starts nothing: its servers select ports and hosts of the proxy.
+//! Istio's kind Gateway. A Gateway starts no process here: its servers select ports and host names of skep's proxy.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Finds the Services and pods that an object is about. Only an admin's object reaches beyond its namespace.
+//! Finds the Services and pods that an Istio object applies to. Only an object written by an admin may apply outside
+//! its own namespace.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! Compiles the rules of a VirtualService. A rule for TCP has a few of the fields of one for HTTP.
+//! Compiles the routing rules of an Istio `VirtualService`, for HTTP and for TCP.
 
 use skep_kubeapi::Status;
 use skep_model::kubernetes::calls::PortRoute;

@@ -1,3 +1,5 @@
+//! Tests of Istio's kinds: routing to subsets, Gateways, mutual TLS and authorization.
+
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use http::request::Parts;

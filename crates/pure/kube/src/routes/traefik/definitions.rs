@@ -1,4 +1,5 @@
-//! Collects the options of one object, and spells the names of other objects as Traefik does.
+//! Collects the proxy options that one Traefik object defines, and writes references to other objects with Traefik's
+//! naming scheme.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

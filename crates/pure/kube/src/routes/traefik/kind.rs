@@ -1,4 +1,4 @@
-//! The steps that all of Traefik's kinds share.
+//! The code that all of Traefik's kinds share for checking and storing an object.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,4 +1,4 @@
-//! Middleware and MiddlewareTCP.
+//! Traefik's kinds Middleware and `MiddlewareTCP`, converted to options of skep's proxy.
 
 use skep_kubeapi::Status;
 use skep_model::route_set::SecretFile;

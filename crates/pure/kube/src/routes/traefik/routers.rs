@@ -1,4 +1,4 @@
-//! IngressRoute and IngressRouteTCP.
+//! Traefik's kinds `IngressRoute` and `IngressRouteTCP`, converted to routers of skep's proxy.
 
 use skep_kubeapi::Status;
 use skep_routes::rule::Rule;

@@ -1,4 +1,4 @@
-//! The targets of routes, TraefikService and ServersTransport.
+//! Compiles the backends of Traefik's routes, and the kinds `TraefikService` and `ServersTransport`.
 
 use skep_kubeapi::Status;
 use skep_model::route_set::{RouteBackend, SecretFile};

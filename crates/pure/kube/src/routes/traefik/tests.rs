@@ -1,3 +1,6 @@
+//! Tests of Traefik's kinds: usual objects compile, unsupported options are refused, and a route stays closed while its
+//! middleware is missing.
+
 use serde_json::{Value, json};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;

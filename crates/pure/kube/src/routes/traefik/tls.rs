@@ -1,4 +1,4 @@
-//! TLSOption and TLSStore.
+//! Traefik's kinds `TLSOption` and `TLSStore`, converted to TLS options of skep's proxy.
 
 use skep_kubeapi::Status;
 use skep_model::route_set::SecretFile;

@@ -1,4 +1,5 @@
-//! The parts of a pod that an operator or a newer manifest uses: finalizers, readiness gates and shared resources.
+//! Tests of the pod features that Kubernetes operators and newer manifests use: finalizers, readiness gates and
+//! pod-level resources.
 
 use super::*;
 use crate::verbs::Verb;

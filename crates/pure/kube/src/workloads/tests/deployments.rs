@@ -1,3 +1,5 @@
+//! Tests of Deployments and `ReplicaSets`: rollouts, pausing, undo and autoscaling.
+
 use skep_model::automation::scale::Scaling;
 
 use super::*;

@@ -1,4 +1,5 @@
-//! Random readiness, failures of nodes, deletions and updates. The bounds are checked after each decision.
+//! Property tests of rollouts under random readiness changes, node failures, deletions and updates. The rollout's
+//! bounds are checked after each decision of the leader.
 
 use std::collections::BTreeSet;
 

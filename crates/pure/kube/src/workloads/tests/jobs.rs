@@ -1,3 +1,5 @@
+//! Tests of Jobs and `CronJobs`: retries, deadlines, overlapping runs and failure policies.
+
 use skep_model::pod_status::{ContainerReport, PodStatus, RunEnd};
 
 use super::*;

@@ -1,4 +1,5 @@
-//! The rules of workloads, from the API down to the leader. The object under test is always `default/web`.
+//! Helpers for the tests of workloads, which run from the API request down to the leader's decisions. The object under
+//! test is always `default/web`.
 
 mod controllers;
 mod deployments;

@@ -1,4 +1,4 @@
-//! Pods that outlive their workload, leave it or join it, and workloads that wait for their pods.
+//! Tests of pods that outlive, leave or join their workload, and of deleted workloads that wait for their pods.
 
 use serde_json::{Value, json};
 use skep_model::task::TaskState;

@@ -1,3 +1,5 @@
+//! Tests of `StatefulSets` and `DaemonSets`: the order of starts and updates, and nodes that are down.
+
 use skep_model::pod_status::PodStatus;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of kubectl and the docker CLI working on the same services and workloads.
+
 use skep_access::{Caller, Intent, RegistryAuthFrom};
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::{STACK_LABEL, ServiceId};

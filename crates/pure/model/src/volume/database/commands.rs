@@ -1,4 +1,4 @@
-//! Builds the shell commands that work on a known database, from its row of the table.
+//! Builds the shell commands that dump, load and check a known database, from its entry in the table of servers.
 
 use super::servers::{SERVERS, Server};
 use super::{any_server, command_line, folder_of, words};

@@ -1,4 +1,4 @@
-//! Finds the version that an image runs, and the places in a volume that tell which one wrote the files.
+//! Finds the database version that an image runs, and the files in a volume that tell which version wrote the data.
 
 use super::commands::Database;
 use super::servers::{Reads, SERVERS};

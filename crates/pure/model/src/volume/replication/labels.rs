@@ -1,6 +1,6 @@
-//! Reads the labels that ask for a second copy, and gives the size of its device.
+//! Reads the labels that ask for a replicated volume with two copies, and computes the size of its block device.
 //!
-//! Each label may be on the volume or on a service that writes to it. The volume's goes first.
+//! Each label may be on the volume or on a service that writes to it. The label on the volume takes precedence.
 
 use serde::{Deserialize, Serialize};
 

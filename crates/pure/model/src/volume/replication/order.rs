@@ -1,4 +1,4 @@
-//! The leader's order to one host about its block copies of one volume.
+//! The order by which the leader tells one host what to do with its copy of a replicated volume.
 
 use std::net::Ipv4Addr;
 

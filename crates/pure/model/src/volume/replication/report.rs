@@ -1,4 +1,4 @@
-//! A host's report of its block copies, and of whether it can keep any.
+//! A host's report of its copies of replicated volumes, and of whether it can run DRBD at all.
 
 use std::net::Ipv4Addr;
 

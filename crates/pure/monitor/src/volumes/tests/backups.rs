@@ -1,4 +1,4 @@
-//! The rows and alerts of backups and standbys, with the leader's own decisions.
+//! Tests of the status rows and alerts of backups and standbys. The leader's real decisions produce the states.
 
 use skep_model::backup::{
     BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, RecoveryKey, Retention,

@@ -1,3 +1,5 @@
+//! Tests of the status rows and alerts of replicated volumes.
+
 use skep_model::VolumeId;
 use skep_model::assignment::TaskReport;
 use skep_model::node::NodeStatus;

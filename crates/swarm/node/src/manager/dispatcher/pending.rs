@@ -1,5 +1,5 @@
-//! Requests to nodes on behalf of waiting clients: logs of their tasks, and connections to their engines. A node
-//! receives a number and presents it on a stream of its own.
+//! Tracks the leader's open requests to nodes, for task logs or for a connection to the node's engine. The node gets a
+//! request number, opens a new stream, and presents the number there.
 
 use std::collections::BTreeMap;
 

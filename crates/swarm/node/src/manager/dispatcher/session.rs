@@ -1,4 +1,5 @@
-//! The leader's end of a node's session: the stream to the node, and which root, issuer and gossip key the node has.
+//! The leader's end of one node's session. It holds the stream to the node, and tracks which root certificate, issuer
+//! and gossip key the node has been sent.
 
 use skep_cluster::message::{Down, Trust, Welcome};
 use skep_cluster::transport::pack;

@@ -1,4 +1,5 @@
-//! Silent nodes: asks their hosts and their peers whether they are there, and records those that are down.
+//! Handles nodes whose heartbeats have stopped: probes their hosts, asks their peers about them, and records the nodes
+//! that are down.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! The loop of one copy: reads its state, reports it, and takes the next step under a fresh order.
+//! The loop for this host's copy of one replicated volume. It reads the copy's state, reports it, and takes the next
+//! step if it has a current order from the leader.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -1,6 +1,7 @@
-//! Spaces out the steps of one copy that fail or have no effect, and says when that is a problem.
+//! The backoff for steps on a replicated volume that fail or have no effect. It also says when such failures count as a
+//! problem.
 //!
-//! Each kind of step is remembered until the copy is as ordered, so a cycle of several steps slows down too.
+//! Each kind of step is remembered until the copy is in the ordered state, so a cycle of several steps slows down too.
 
 use std::mem::discriminant;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Copies a volume's files onto a new device, or back into a folder. It is a move whose home and target are this host.
+//! Converts a volume to a replicated block device, or back to a folder, by copying its files. It works like a volume
+//! move whose source and target are both this host.
 
 use std::sync::Arc;
 

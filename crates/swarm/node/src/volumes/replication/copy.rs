@@ -1,4 +1,5 @@
-//! Reads the state of one copy from the kernel and the engine, and takes a step on it. Errors are for the user.
+//! Reads the state of this host's copy of a replicated volume from the kernel and the engine, and carries out single
+//! steps on it. The error texts are meant for users.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! The end of a copy's use on a host that has left its swarm.
+//! Takes down this host's copy of a replicated volume after the host has left its swarm.
 
 use std::time::Duration;
 

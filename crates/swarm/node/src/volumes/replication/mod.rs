@@ -1,7 +1,9 @@
-//! This host's block copies of replicated volumes (ADR 0054). `agent::volumes::replication` decides the steps.
+//! Manages this host's copies of replicated volumes, which DRBD mirrors between two hosts (ADR 0054).
+//! `agent::volumes::replication` decides the steps.
 //!
-//! Each copy has an `actor`, which reads it through `copy`, takes its `steps` as `attempts` spaces them, and runs its
-//! `conversion`. This file starts the actors. They and `support` write the `report`, which the keeper sends.
+//! This file starts one `actor` for each copy. The actor reads the copy's state through `copy`, takes `steps` with the
+//! backoff in `attempts`, and runs any `conversion`. The actors and `support` write the `report`, which the volumes'
+//! keeper sends to the leader.
 
 mod actor;
 mod attempts;

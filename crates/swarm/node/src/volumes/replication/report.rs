@@ -1,4 +1,5 @@
-//! The part of the host's report that is about block copies. Each change of it is a write to the swarm's log.
+//! The part of the host's report that describes its copies of replicated volumes. Small changes are held back, because
+//! each change is a write to the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Takes the steps of one copy, and stores the notes around them.
+//! Takes the steps for one copy of a replicated volume, and updates the copy's note on disk before and after each step.
 //!
 //! The caller waits for most steps, so it reports nothing between a step's note and its end. A step that may hang or
 //! take long runs beside the caller, which can then still disconnect, thaw or abort.

@@ -1,4 +1,4 @@
-//! Tells the leader whether this host can keep block copies, and at which address.
+//! Tells the leader whether this host can keep copies of replicated volumes, and at which address.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Copies a volume's files from its folder onto a block copy, or back.
+//! Simulates the conversion of a plain volume to a replicated volume and back: its files are copied between its folder
+//! and a DRBD device.
 
 use std::time::Duration;
 

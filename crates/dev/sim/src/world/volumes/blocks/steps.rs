@@ -1,6 +1,8 @@
-//! Takes the steps that `skep_agent::volumes::replication` decides, and reports the copies.
+//! Simulates the daemon's work on replicated volumes: takes the steps that `skep_agent::volumes::replication` decides,
+//! and reports the state of the copies.
 //!
-//! The note before a step, its effect and the note after it are three events, and the daemon can die between them.
+//! A step is three events: a note on disk before it, its effect, and a note after it. The daemon can die between any
+//! two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;

@@ -1,4 +1,5 @@
-//! A model of one side of DRBD 8.4, with protocol C, `resource-and-stonith` and a helper that decides nothing.
+//! A model of one side of DRBD 8.4, the kernel's replication of block devices. It has protocol C, the fencing policy
+//! `resource-and-stonith`, and a helper script that decides nothing.
 //!
 //! Each side has its own view of the link and of its peer, which changes only when it hears something or gives up.
 

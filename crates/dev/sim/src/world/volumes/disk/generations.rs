@@ -1,4 +1,5 @@
-//! The numbers in DRBD's metadata by which two copies find the newer one. Zero stands for none.
+//! A model of DRBD's generation identifiers: the numbers in its metadata by which two copies find out which is newer.
+//! Zero stands for none.
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Generations {

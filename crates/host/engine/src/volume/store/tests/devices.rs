@@ -1,4 +1,4 @@
-//! Offers of replicated devices. A tmpfs stands for the device.
+//! Tests of volumes whose files are on a replicated device. A tmpfs stands in for the device.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Markers, copies and seals.
+//! Tests of how the volume store treats a service's volumes: marker files, copies that arrive or are set aside, and
+//! seals that keep new writers out.
 
 use std::collections::BTreeSet;
 use std::fs;

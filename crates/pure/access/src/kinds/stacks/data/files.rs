@@ -1,4 +1,5 @@
-//! Lets the edits of shipped files into volumes, and nothing that would replace, remove or mix what tasks wrote.
+//! Checks the project files that a deploy would copy into a volume. The user's edits are let in, but nothing may
+//! replace, remove or mix with files that tasks have written.
 
 use std::collections::BTreeSet;
 

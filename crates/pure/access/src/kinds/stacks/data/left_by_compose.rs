@@ -1,4 +1,5 @@
-//! Refuses to fill a relative path from the client while a node has the data that `docker compose up` wrote there.
+//! Refuses to fill a relative bind mount with the client's files while a node still has the data that
+//! `docker compose up` wrote to that path.
 
 use skep_model::path::clean;
 use skep_model::stack::tree::TreeWish;

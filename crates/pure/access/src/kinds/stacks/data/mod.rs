@@ -1,5 +1,7 @@
-//! Keeps the shipped files of a new revision from costing data. [`files`] compares them with what tasks wrote, by the
-//! rules in [`verdict`]. All other rules on data are in [`crate::kinds::data_rules`].
+//! Keeps the project files that a deploy ships to the nodes from overwriting data.
+//!
+//! [`files`] compares these files with what tasks have written, by the rules in [`verdict`]. All other data-loss checks
+//! are in [`crate::kinds::data_rules`].
 
 mod files;
 mod left_by_compose;

@@ -1,5 +1,7 @@
-//! Decides whether a local change in a writable tree is an edit that must arrive, or the trace of a local run or of
-//! another clone. docs/reference/compose.md has these rules as a table.
+//! The rules for copying a project's files into a volume that tasks also write to.
+//!
+//! They decide whether a changed local file is an edit that must reach the volume, or only the trace of a local run or
+//! of another clone. docs/reference/compose.md has these rules as a table.
 
 use std::collections::BTreeSet;
 

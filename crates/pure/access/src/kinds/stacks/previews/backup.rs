@@ -1,4 +1,4 @@
-//! Gives a new preview a copy of production's last backup.
+//! Fills the volumes of a new preview stack from the last backup of the production stack.
 
 use std::collections::BTreeMap;
 

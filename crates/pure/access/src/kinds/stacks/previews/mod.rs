@@ -1,5 +1,7 @@
-//! Previews of stacks (ADR 0052). [`records`] decides which exist, [`services`] adapts and confines their services,
-//! and [`backup`] gives them their first data.
+//! Previews: disposable copies of a stack, one for each git branch (ADR 0052).
+//!
+//! [`records`] decides which previews exist, [`services`] adapts and confines their services, and [`backup`] gives them
+//! their first data.
 
 pub(super) mod backup;
 pub(crate) mod records;

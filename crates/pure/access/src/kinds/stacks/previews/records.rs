@@ -1,4 +1,4 @@
-//! Switches a stack's previews on and off, and keeps one for each matching branch.
+//! Switches the previews of a stack on and off, and keeps one preview for each git branch that matches.
 
 use std::collections::BTreeMap;
 
