@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use skep_api::RefusalKind;
 use skep_client::{Body, Client};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
 
@@ -268,6 +269,12 @@ pub(crate) fn refusal(error: &anyhow::Error) -> Option<StatusCode> {
         skep_client::Error::Refused { status, .. } => Some(*status),
         _ => None,
     }
+}
+
+/// Whether the daemon refused a request for this reason.
+pub(crate) fn is_refusal(error: &anyhow::Error, wanted: RefusalKind) -> bool {
+    let Some(skep_client::Error::Refused { kind, message, .. }) = error.downcast_ref() else { return false };
+    wanted.matches(kind.as_deref(), message)
 }
 
 fn encode(body: &impl Serialize) -> serde_json::Result<Vec<u8>> {

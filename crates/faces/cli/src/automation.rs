@@ -43,7 +43,7 @@ pub(crate) async fn run(api: &Api, mut command: AutomationCommand) -> anyhow::Re
 /// Returns the rows of one feature, or of all.
 pub(crate) async fn rows(api: &Api, feature: Option<Feature>) -> anyhow::Result<Vec<AutomationRow>> {
     let mut rows: Vec<AutomationRow> = api.get("/skep/automation").await?;
-    rows.retain(|row| feature.is_none_or(|feature| feature.as_str() == row.feature));
+    rows.retain(|row| feature.is_none_or(|feature| row.feature == feature.into()));
     Ok(rows)
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use skep_model::overview::{ServiceRow, StartProof, Tone};
+use skep_model::overview::{HealthState, ServiceRow, ServiceRowMode, StartProof, Tone};
 
 use crate::api::{Api, PATIENCE, escaped, is_temporary, lacks_route};
 use crate::output::{Line, to_stderr};
@@ -34,8 +34,9 @@ pub(crate) struct Comeback {
 /// Whether nothing more is to be expected of the service's tasks.
 pub(crate) fn is_back(row: &ServiceRow) -> bool {
     let is_settled = !matches!(row.health.tone, Tone::Busy | Tone::Bad)
-        && (row.running >= row.desired || row.health.state == "exited");
-    row.mode == "scheduled" || (is_settled && !matches!(row.start, StartProof::Pending | StartProof::Failed))
+        && (row.running >= row.desired || row.health.state == HealthState::Exited);
+    row.mode == ServiceRowMode::Scheduled
+        || (is_settled && !matches!(row.start, StartProof::Pending | StartProof::Failed))
 }
 
 impl Comeback {
@@ -59,7 +60,7 @@ impl Comeback {
         is_there: bool,
     ) -> anyhow::Result<()> {
         let (name, health) = (&row.name, &row.health);
-        let is_starting = row.start == StartProof::Pending && health.state != "updating";
+        let is_starting = row.start == StartProof::Pending && health.state != HealthState::Updating;
         let (tone, state) = if is_starting { (Tone::Busy, "starting") } else { (health.tone, health.state.as_str()) };
         // A start that takes so long that visitors notice says what it waits for.
         let cause = row.finding.as_ref().filter(|_| is_starting && health.tone == Tone::Bad);
@@ -107,7 +108,7 @@ pub(crate) async fn await_services(api: &Api, ids: Vec<String>, is_quiet: bool) 
                 answer => {
                     let row = answer.context("the state of its services is not known")?;
                     answered_at = Instant::now();
-                    if row.desired == 0 || row.mode.ends_with("job") || row.mode == "scheduled" {
+                    if row.desired == 0 || row.mode.is_job() || row.mode == ServiceRowMode::Scheduled {
                         continue;
                     }
                     comeback.follow(api, &row.name, &row, is_back(&row)).await?;

@@ -10,8 +10,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use skep_api::automation::RunRequested;
 use skep_model::automation::Feature;
-use skep_model::automation::cron::RunState;
-use skep_model::overview::{ScheduledRunRow, Tone};
+use skep_model::overview::{ScheduledRunRow, ScheduledRunState, Tone};
 
 use crate::api::{Api, PATIENCE, decode, escaped, is_temporary};
 use crate::format::List;
@@ -136,10 +135,10 @@ async fn run_to_end(api: &Api, service: &str) -> anyhow::Result<ExitCode> {
     {
         to_stderr(&Line::warning(&format!("{error:#}")));
     }
-    if run.state == RunState::Succeeded.as_str() {
+    if run.state == ScheduledRunState::Succeeded {
         return Ok(ExitCode::SUCCESS);
     }
-    let verb = if run.state == RunState::Replaced.as_str() { "was stopped" } else { "failed" };
+    let verb = if run.state == ScheduledRunState::Replaced { "was stopped" } else { "failed" };
     to_stderr(&[Line::new(Tone::Bad, &format!("Run {} {verb}: ", run.run), &run.reason)]);
     let code = run.exit_code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0);
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))

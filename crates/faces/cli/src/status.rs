@@ -6,7 +6,10 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use skep_api::monitoring::Alert;
-use skep_model::overview::{BackupStatus, DataRow, NodeRow, Overview, Tone, each};
+use skep_model::overview::{
+    BackupStatus, DataKind, DataRow, HealthState, NodeRow, NodeRowAvailability, NodeRowState, Overview,
+    ProtectionLevel, Tone, each,
+};
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
 use skep_model::usage::Usage;
@@ -93,10 +96,10 @@ impl Report {
             }
             let is_preview =
                 each(&overview.stacks).any(|(name, it)| *name == service.stack && !it.preview_of.is_empty());
-            let has_news = tone > Tone::Good || service.health.state == "running";
+            let has_news = tone > Tone::Good || service.health.state == HealthState::Running;
             report.services.push(Row {
                 name: service.name.clone(),
-                state: service.health.state.clone(),
+                state: service.health.state.to_string(),
                 // A broken branch is no fault of the swarm.
                 tone: if is_preview { Tone::Idle } else { tone },
                 details: if urls.is_empty() { service.ports.clone() } else { urls.join(" ") },
@@ -106,7 +109,7 @@ impl Report {
         report
             .hosts
             .extend(each(&overview.nodes).map(|(id, node)| host(node, overview.usage.get(id).copied().flatten())));
-        report.backups.extend(backups.data.iter().filter(|data| data.kind != "image").map(backup));
+        report.backups.extend(backups.data.iter().filter(|data| data.kind != DataKind::Image).map(backup));
         report.alerts.extend(each(&overview.alerts).map(|(id, text)| (id.clone(), text.clone())));
         for rows in [&mut report.services, &mut report.hosts, &mut report.backups] {
             rows.sort_by(|one, other| other.tone.cmp(&one.tone).then(one.name.cmp(&other.name)));
@@ -172,29 +175,32 @@ fn host(node: &NodeRow, usage: Option<Usage>) -> Row {
     let details = usage.map(|usage| {
         format!("memory {}, disk {}", share(usage.memory, node.memory.unsigned_abs()), share(usage.disk, node.disk))
     });
-    let (state, tone) = match (node.state.as_str(), node.availability.as_str()) {
-        ("ready", _) if !node.problem.is_empty() => ("needs attention", Tone::Warning),
-        ("ready", "active") => ("ready", Tone::Good),
-        ("ready", availability) => (availability, Tone::Idle),
-        ("down", "drain") if node.problem.is_empty() => ("drained and off", Tone::Idle),
-        (state, _) => (state, Tone::Bad),
+    let (state, tone) = match (&node.state, &node.availability) {
+        (NodeRowState::Ready, _) if !node.problem.is_empty() => ("needs attention", Tone::Warning),
+        (NodeRowState::Ready, NodeRowAvailability::Active) => ("ready", Tone::Good),
+        (NodeRowState::Ready, availability) => (availability.as_str(), Tone::Idle),
+        (NodeRowState::Down, NodeRowAvailability::Drain) if node.problem.is_empty() => ("drained and off", Tone::Idle),
+        (state, _) => (state.as_str(), Tone::Bad),
     };
-    let details =
-        if node.state == "ready" { details.unwrap_or_else(|| "not measured yet".to_owned()) } else { String::new() };
+    let details = if node.state == NodeRowState::Ready {
+        details.unwrap_or_else(|| "not measured yet".to_owned())
+    } else {
+        String::new()
+    };
     Row { name: node.name.clone(), state: state.to_owned(), tone, details, problem: node.problem.clone() }
 }
 
 fn backup(data: &DataRow) -> Row {
-    let tone = match data.protection.as_str() {
-        "protected" => Tone::Good,
-        "failing" => Tone::Bad,
-        "unprotected" => Tone::Warning,
+    let tone = match data.protection {
+        ProtectionLevel::Protected => Tone::Good,
+        ProtectionLevel::Failing => Tone::Bad,
+        ProtectionLevel::Unprotected => Tone::Warning,
         _ => Tone::Idle,
     };
     let age = crate::time::age(&data.last_backup);
     Row {
         name: data.name.clone(),
-        state: data.protection.clone(),
+        state: data.protection.to_string(),
         tone,
         details: age.map_or_else(|| "never backed up".to_owned(), |age| format!("backed up {age} ago")),
         problem: if tone == Tone::Bad { data.note.clone() } else { String::new() },

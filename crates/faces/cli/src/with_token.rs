@@ -104,7 +104,7 @@ async fn pass_on(api: &Api, mut request: Request<Watched<Incoming>>) -> Response
 
 fn refusal(error: skep_client::Error) -> Response<Full<Bytes>> {
     let (status, message) = match error {
-        skep_client::Error::Refused { status, message } => (status, message),
+        skep_client::Error::Refused { status, message, .. } => (status, message),
         skep_client::Error::UnknownRequest(_) => (StatusCode::NOT_FOUND, "page not found".to_owned()),
         other => (StatusCode::BAD_GATEWAY, format!("{:#}", anyhow::Error::new(other))),
     };

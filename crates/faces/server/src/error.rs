@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use skep_api::{ConvertError, ErrorResponse};
+use skep_api::{ConvertError, ErrorResponse, RefusalKind};
 use skep_builder::BuildError;
 use skep_engine::EngineError;
 use skep_engine::volume::VolumeError;
@@ -17,13 +17,14 @@ use skep_node::NodeError;
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
+    pub(crate) kind: Option<RefusalKind>,
 }
 
 pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: in_go_words(message.into()) }
+        Self { status, message: in_go_words(message.into()), kind: None }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -57,7 +58,8 @@ impl IntoResponse for ApiError {
         if self.status == StatusCode::NOT_MODIFIED {
             return self.status.into_response();
         }
-        (self.status, axum::Json(ErrorResponse { message: self.message })).into_response()
+        let kind = self.kind.map(|kind| [(skep_client::REFUSAL_HEADER, kind.as_str())]);
+        (self.status, kind, axum::Json(ErrorResponse { message: self.message })).into_response()
     }
 }
 
@@ -127,7 +129,8 @@ impl From<NetError> for ApiError {
 
 impl From<NodeError> for ApiError {
     fn from(error: NodeError) -> Self {
-        Self::new(status(error.kind()), sentence(&error))
+        let kind = matches!(error, NodeError::WrongRecoveryKey(_)).then_some(RefusalKind::WrongRecoveryKey);
+        Self { kind, ..Self::new(status(error.kind()), sentence(&error)) }
     }
 }
 

@@ -33,7 +33,7 @@ impl BlockingClient {
         if status.is_success() {
             return Ok(parse(&body));
         }
-        Err(self.client.refusal(status, &body))
+        Err(self.client.refusal(status, None, &body))
     }
 
     /// Returns status and JSON of any response, an error's too. A body that is not JSON is null.

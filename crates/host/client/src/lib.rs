@@ -50,10 +50,13 @@ pub enum Error {
     /// The daemon is an older skep, or dockerd.
     #[error("the daemon at {0} does not know this request")]
     UnknownRequest(String),
-    /// The daemon's own error message.
+    /// The daemon's own error message. `kind` is the value of [`REFUSAL_HEADER`].
     #[error("{message}")]
-    Refused { status: StatusCode, message: String },
+    Refused { status: StatusCode, message: String, kind: Option<String> },
 }
+
+/// The header in which the daemon names the kind of some refusals.
+pub const REFUSAL_HEADER: &str = "x-skep-refusal";
 
 pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
@@ -113,8 +116,9 @@ impl Client {
             return Ok(response);
         }
         let status = response.status();
+        let kind = response.headers().get(REFUSAL_HEADER).and_then(|kind| kind.to_str().ok()).map(str::to_owned);
         let body = response.into_body().collect().await.map_err(no_answer)?.to_bytes();
-        Err(self.refusal(status, &body))
+        Err(self.refusal(status, kind, &body))
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>, Error> {
@@ -177,12 +181,12 @@ impl Client {
         }
     }
 
-    fn refusal(&self, status: StatusCode, body: &[u8]) -> Error {
+    fn refusal(&self, status: StatusCode, kind: Option<String>, body: &[u8]) -> Error {
         let said = serde_json::from_slice::<serde_json::Value>(body).ok();
         match said.as_ref().and_then(|said| said["message"].as_str()) {
             Some("page not found") => Error::UnknownRequest(self.host.clone()),
-            Some(message) => Error::Refused { status, message: message.to_owned() },
-            None => Error::Refused { status, message: format!("the daemon answered {status}") },
+            Some(message) => Error::Refused { status, message: message.to_owned(), kind },
+            None => Error::Refused { status, message: format!("the daemon answered {status}"), kind },
         }
     }
 }

@@ -21,6 +21,8 @@ pub enum Denied {
     Busy(String),
     /// A deploy names an image that is not there, or not yet (400).
     MissingImage(String),
+    /// The backup target has backups that the given recovery key does not open (400).
+    WrongRecoveryKey(String),
     /// Another error of swarmkit, with the status that moby gives it.
     Rpc {
         code: RpcCode,
@@ -56,6 +58,7 @@ impl Denied {
             Self::Invalid(text) | Self::BadRequest(text) | Self::Rpc { text, .. } => Self::BadRequest(named(&text)),
             Self::Busy(text) => Self::Busy(named(&text)),
             Self::MissingImage(text) => Self::MissingImage(named(&text)),
+            Self::WrongRecoveryKey(text) => Self::WrongRecoveryKey(named(&text)),
             Self::Lookup(error) => Self::BadRequest(named(&error)),
             Self::Store(_) | Self::NotImplemented(_) | Self::Internal(_) | Self::NoSwarm | Self::Lacks(_) => self,
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use skep_model::backup::LOADER_LABEL;
 use skep_model::backup::policy::SCHEDULE_LABEL;
+use skep_model::overview::DataKind;
 use skep_model::service::ServiceSpec;
 use skep_model::storage::{data_folder, is_within};
 use skep_model::task::Task;
@@ -19,7 +20,7 @@ pub struct HomelessData {
     /// A volume's name, or a path.
     pub name: String,
     /// `volume` or `folder`.
-    pub kind: &'static str,
+    pub kind: DataKind,
     pub stack: String,
     pub hosts: BTreeSet<String>,
     /// True if a service writes to it on a host's own disk, and no label says that it needs no backup.
@@ -76,12 +77,18 @@ fn of_task<'a>(spec: &'a ServiceSpec, task: &'a Task) -> impl Iterator<Item = Ho
             true => format!("{service} only reads it. Put it into the project's folder, or back it up yourself."),
             false => format!("It has no home. The label {FOLDERS_LABEL}={name} on {service} gives it one."),
         };
-        Some(HomelessData { name, kind: "folder", is_of_service: !mount.read_only, advice, ..HomelessData::default() })
+        Some(HomelessData {
+            name,
+            kind: DataKind::Folder,
+            is_of_service: !mount.read_only,
+            advice,
+            ..HomelessData::default()
+        })
     });
     let anonymous = task.status.container.iter().flat_map(|status| &status.anonymous_volumes);
     folders.chain(anonymous.map(move |path| HomelessData {
         name: format!("{service}:{path}"),
-        kind: "volume",
+        kind: DataKind::Volume,
         advice: "It is anonymous, and ends with its task. Mount a named volume there.".to_owned(),
         ..HomelessData::default()
     }))
@@ -100,7 +107,7 @@ fn of_host(name: &str, local: &LocalVolume, has_home: bool, is_mounted: bool) ->
     let is_of_service = is_mounted && !has_home && !local.is_homeless;
     HomelessData {
         name: name.to_owned(),
-        kind: "volume",
+        kind: DataKind::Volume,
         stack: local.stack.clone(),
         is_of_service,
         advice: advice.to_owned(),

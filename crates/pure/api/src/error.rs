@@ -9,6 +9,29 @@ pub struct ErrorResponse {
     pub message: String,
 }
 
+/// A refusal that a client treats differently from others. The response names it in the header `X-Skep-Refusal`,
+/// because the body has the form of Docker's errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalKind {
+    WrongRecoveryKey,
+}
+
+impl RefusalKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::WrongRecoveryKey => "wrong-recovery-key",
+        }
+    }
+
+    /// Whether a refusal is of this kind. Older daemons send no header, so their message decides.
+    pub fn matches(self, header: Option<&str>, message: &str) -> bool {
+        let old_phrase = match self {
+            Self::WrongRecoveryKey => "wrong recovery key",
+        };
+        header.map_or_else(|| message.contains(old_phrase), |word| word == self.as_str())
+    }
+}
+
 /// Reason for which a request's body cannot be converted to the model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
@@ -48,5 +71,19 @@ impl ConvertError {
 impl From<skep_model::validate::Invalid> for ConvertError {
     fn from(error: skep_model::validate::Invalid) -> Self {
         Self::Invalid(error.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_decides_a_refusals_kind_only_without_the_header() {
+        let (kind, message) = (RefusalKind::WrongRecoveryKey, "wrong recovery key for the backups in /backups");
+        assert!(kind.matches(Some("wrong-recovery-key"), "other words"));
+        assert!(kind.matches(None, message));
+        assert!(!kind.matches(Some("of-a-newer-release"), message));
+        assert!(!kind.matches(None, "other words"));
     }
 }

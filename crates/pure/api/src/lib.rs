@@ -44,7 +44,7 @@ pub mod upkeep;
 pub mod volume_home;
 pub mod volume_transfer;
 
-pub use error::{ConvertError, ErrorResponse};
+pub use error::{ConvertError, ErrorResponse, RefusalKind};
 pub use filters::Filters;
 pub use time::GoTime;
 pub use version::ApiVersion;

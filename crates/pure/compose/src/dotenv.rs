@@ -63,13 +63,14 @@ pub(crate) fn parse_raw(reader: &mut Reader, text: &Text, lookup: Lookup, values
 }
 
 fn substitute(reader: &mut Reader, template: &str, lookup: Lookup, at: &Position) -> Result<String, Problem> {
-    let result = template::substitute(template, lookup).map_err(|fault| Problem::at(at, fault.summary()))?;
+    let result = template::substitute(template, lookup)
+        .map_err(|fault| Problem::at(at, fault.summary()).of_kind(fault.kind()))?;
     reader.spend(0, result.bytes_read, at)?;
     if !result.unset.is_empty() {
         // The name is not shown: in a password hash such as `$2y$10$abc` it is a part of the password.
         let message = "the value names a variable that is not set, so that part is dropped: \
                        put the value in single quotes if its $ is meant as it is";
-        reader.warn(at, message);
+        reader.warn_of_unset_variable(at, message);
     }
     Ok(result.text)
 }

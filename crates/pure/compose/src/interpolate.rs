@@ -38,17 +38,19 @@ pub(crate) fn interpolate(
 pub(crate) fn substitute(reader: &mut Reader, variables: &Variables, node: &mut Node) -> Result<(), Problem> {
     let Some(template) = node.as_str().filter(|text| text.contains('$')) else { return Ok(()) };
     let result = template::substitute(template, &|name| variables.get(name)).map_err(|fault| {
-        node.problem(match fault {
+        let message = match fault {
             Fault::Required { name, reason } => {
                 let reason = if reason.is_empty() { "set it in the environment or in .env" } else { reason };
                 format!("required variable {name} is missing a value: {reason}")
             }
-            fault => fault.summary(),
-        })
+            _ => fault.summary(),
+        };
+        node.problem(message).of_kind(fault.kind())
     })?;
     reader.spend(0, result.bytes_read, &node.at)?;
     for name in &result.unset {
-        reader.warn(&node.at, format!("the variable {name} is not set, so it is empty: set it, or write $$ for a $"));
+        let message = format!("the variable {name} is not set, so it is empty: set it, or write $$ for a $");
+        reader.warn_of_unset_variable(&node.at, message);
     }
     let Substituted { text, has_variable, .. } = result;
     node.is_private = has_variable;

@@ -41,6 +41,6 @@ pub use document::{read_text, read_yaml};
 pub use files::{Entry, FileError, Files, Kind, MemoryFiles, Tracking, follow_links};
 pub use load::{load, load_literal_variables, load_variables, project_name};
 pub use options::Options;
-pub use problem::{Position, Problem};
+pub use problem::{Position, Problem, ProblemKind};
 pub use project::{Project, Role, SourceFile};
 pub use tree::{Map, Node, Value};

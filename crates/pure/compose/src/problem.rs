@@ -35,17 +35,35 @@ pub struct Problem {
     pub at: Option<Position>,
     /// The line as it is written in the Compose file. Lines of env files are never kept.
     pub excerpt: Option<String>,
+    pub kind: ProblemKind,
+}
+
+/// The kinds of problems that a caller treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// The files use a variable that is not set.
+    UnsetVariable,
+    Other,
 }
 
 impl Problem {
     /// Returns a problem that belongs to no file.
     pub fn new(message: impl Into<String>) -> Problem {
-        Problem { message: message.into(), at: None, excerpt: None }
+        Problem { message: message.into(), at: None, excerpt: None, kind: ProblemKind::Other }
     }
 
     /// Returns a problem without its excerpt, which [`crate::Project::problem`] would add.
     pub fn at(at: &Position, message: impl Into<String>) -> Problem {
-        Problem { message: message.into(), at: (!at.file.is_empty()).then(|| at.clone()), excerpt: None }
+        Problem {
+            message: message.into(),
+            at: (!at.file.is_empty()).then(|| at.clone()),
+            excerpt: None,
+            kind: ProblemKind::Other,
+        }
+    }
+
+    pub(crate) fn of_kind(self, kind: ProblemKind) -> Problem {
+        Problem { kind, ..self }
     }
 }
 

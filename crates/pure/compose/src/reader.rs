@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::files::{FileError, Files, Kind, follow_links};
-use crate::problem::{Position, Problem};
+use crate::problem::{Position, Problem, ProblemKind};
 use crate::project::{Role, SourceFile};
 use crate::tree::Node;
 use crate::{encoding, limits, path};
@@ -76,11 +76,16 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn warn(&mut self, at: &Position, message: impl Into<String>) {
-        if self.warnings.len() < limits::WARNINGS {
-            let warning = Problem::at(at, message);
-            if !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
+        self.add_warning(Problem::at(at, message));
+    }
+
+    pub(crate) fn warn_of_unset_variable(&mut self, at: &Position, message: impl Into<String>) {
+        self.add_warning(Problem::at(at, message).of_kind(ProblemKind::UnsetVariable));
+    }
+
+    fn add_warning(&mut self, warning: Problem) {
+        if self.warnings.len() < limits::WARNINGS && !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
         }
     }
 

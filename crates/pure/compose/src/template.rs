@@ -1,6 +1,7 @@
 //! Substitutes variables in one string: `$NAME`, `${NAME}`, `${NAME:-default}` and the similar forms.
 
 use crate::limits;
+use crate::problem::ProblemKind;
 
 pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
@@ -27,6 +28,10 @@ pub(crate) enum Fault<'t> {
 }
 
 impl Fault<'_> {
+    pub(crate) fn kind(&self) -> ProblemKind {
+        if matches!(self, Fault::Required { .. }) { ProblemKind::UnsetVariable } else { ProblemKind::Other }
+    }
+
     /// Returns the message without any part of the text.
     pub(crate) fn summary(&self) -> String {
         match self {

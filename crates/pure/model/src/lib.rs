@@ -20,6 +20,7 @@ pub mod kernel;
 pub mod labels;
 pub mod log_level;
 pub mod names;
+mod open_enum;
 pub mod path;
 pub mod reference;
 pub mod registry_login;

@@ -3,6 +3,7 @@
 mod automation;
 mod backups;
 mod stacks;
+mod states;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,11 @@ pub use self::backups::{
 pub use self::stacks::{
     BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, PreviewList, PreviewRow,
     ProgressRow, RevisionRow, RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
+};
+pub use self::states::{
+    AutomationFeature, BackupState, BlockCopyState, CopyState, DataKind, DeployPhase, DeployStep, EarlierStateKind,
+    HealthState, JobRowState, NodeRowAvailability, NodeRowState, ProtectionLevel, ReplicationState, RunRowState,
+    ScheduledRunState, ServiceRowMode, TaskRowState, VolumeState,
 };
 pub use self::volumes::{
     BlockCopyRow, CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, ReplicationRow, StandbyRow,
@@ -76,8 +82,8 @@ pub struct NodeRow {
     pub paths: Vec<PathRow>,
     pub role: String,
     pub leader: bool,
-    pub state: String,
-    pub availability: String,
+    pub state: NodeRowState,
+    pub availability: NodeRowAvailability,
     pub cpus: f64,
     pub memory: i64,
     /// Zero until the node has sent a sample.
@@ -99,7 +105,7 @@ pub struct ServiceRow {
     /// The Kubernetes object that owns it, such as `deployments/web`, or empty. The stack is its namespace.
     pub owner: String,
     pub image: String,
-    pub mode: String,
+    pub mode: ServiceRowMode,
     pub running: u64,
     pub desired: u64,
     pub ports: String,
@@ -139,7 +145,7 @@ pub struct TaskRow {
     /// Empty until the task is assigned.
     pub node: String,
     /// Docker's state, or `stopping`.
-    pub state: String,
+    pub state: TaskRowState,
     /// Time at which it reached the state, in RFC 3339.
     pub since: String,
     /// True if an update or rollback of its service has yet to replace it.

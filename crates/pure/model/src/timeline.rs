@@ -4,13 +4,31 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::open_enum::open_enum;
 use crate::overview::Tone;
 
 /// Time for which the timeline, the history of usage and the logs of ended tasks are kept.
 pub const RETENTION: Duration = Duration::from_hours(30 * 24);
-/// The values of [`TimelineEntry::kind`].
+/// The words of all kinds of [`EntryKind`].
 pub const ENTRY_KINDS: [&str; 11] =
     ["alert", "automation", "backup", "build", "change", "check", "crash", "deploy", "host", "service", "volume"];
+
+open_enum! {
+    /// The kind of an entry in the timeline.
+    EntryKind {
+        Alert = "alert",
+        Automation = "automation",
+        Backup = "backup",
+        Build = "build",
+        Change = "change",
+        Check = "check",
+        Crash = "crash",
+        Deploy = "deploy",
+        Host = "host",
+        Service = "service",
+        Volume = "volume",
+    }
+}
 
 /// An event in the timeline. Managers store it in this form, too, so a field never changes its meaning.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -22,7 +40,7 @@ pub struct TimelineEntry {
     /// RFC 3339 with nine fraction digits, so that it sorts as text.
     pub time: String,
     /// `alert`, `automation`, `backup`, `build`, `change`, `check`, `crash`, `deploy`, `host`, `service` or `volume`.
-    pub kind: String,
+    pub kind: EntryKind,
     pub tone: Tone,
     /// The name of the service, stack, node or volume that it is about.
     pub subject: String,

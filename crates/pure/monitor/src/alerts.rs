@@ -8,13 +8,15 @@ use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
 use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
-use skep_model::overview::{BackupRow, FailedMove, Health, Overview, ReplicationRow, ServiceRow, Tone, each};
+use skep_model::overview::{
+    BackupRow, BackupState, FailedMove, Health, HealthState, NodeRowState, Overview, ReplicationRow, ReplicationState,
+    ServiceRow, Tone, each,
+};
 use skep_model::settings::{ALERTS_DELAY, Settings};
 use skep_model::signals::Signals;
 use skep_store::View;
 
 use crate::signals::table::Subject;
-use crate::volumes::replication::{ALONE, CATCHING_UP};
 
 /// The one alert that every manager sends by itself.
 pub const NO_LEADER: &str = "no-leader/swarm";
@@ -30,7 +32,7 @@ pub fn problems(overview: &Overview, certificates: &[Validity], signals: &Signal
     let mut found = Problems::new();
     let mut add = |kind: &str, name: &str, text: String| found.insert(format!("{kind}/{name}"), format!("{text:.500}"));
     for (_, node) in each(&overview.nodes) {
-        if node.state == "down" && !node.problem.is_empty() {
+        if node.state == NodeRowState::Down && !node.problem.is_empty() {
             add("node-down", &node.name, node.problem.clone());
         }
     }
@@ -125,16 +127,17 @@ fn of_service(overview: &Overview, service: &ServiceRow) -> Option<String> {
     }
     if service.failing {
         let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |finding| &finding.says);
-        let state = if ["down", "unhealthy"].contains(&state.as_str()) { state } else { "failing" };
+        let state =
+            if matches!(state, HealthState::Down | HealthState::Unhealthy) { state } else { &HealthState::Failing };
         return Some(format!("Service {name} is {state}. {reason}"));
     }
     let stack = overview.stacks.get(&service.stack).and_then(Option::as_ref);
     let has_own_alert = stack.is_some_and(|stack| !stack.deploy_failure.is_empty())
         || service.automation.iter().any(|row| !row.problem.is_empty())
-        || state == crate::verdict::NO_CERTIFICATE;
-    match state.as_str() {
-        "starting" => Some(format!("Service {name} is still starting. {summary}")),
-        "degraded" => Some(format!("Service {name} is degraded. {summary}")),
+        || *state == HealthState::NoCertificate;
+    match state {
+        HealthState::Starting => Some(format!("Service {name} is still starting. {summary}")),
+        HealthState::Degraded => Some(format!("Service {name} is degraded. {summary}")),
         _ if *tone >= Tone::Warning && !has_own_alert => Some(format!("Service {name} needs attention. {summary}")),
         // A deploy that has only begun has mended nothing.
         _ if *tone == Tone::Busy => overview.alerts.get(&format!("task-failing/{name}")).cloned().flatten(),
@@ -206,7 +209,7 @@ pub fn failing_loops(loops: &BTreeMap<&str, LoopStatus>, settings: &Settings, no
 /// Returns kinds and texts.
 fn replication_problems(name: &str, row: &ReplicationRow) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
-    if row.failing || [ALONE, CATCHING_UP].contains(&row.state.as_str()) {
+    if row.failing || matches!(row.state, ReplicationState::Alone | ReplicationState::CatchingUp) {
         found.push(("volume-copies", format!("Volume {name} is at risk. {}", row.summary)));
     }
     if !row.filling.is_empty() {
@@ -224,7 +227,7 @@ fn backup_problems(subject: &str, backup: &BackupRow) -> Vec<(&'static str, Stri
     if !backup.failing {
         return found;
     }
-    if backup.state == crate::backups::UNSCHEDULED {
+    if backup.state == BackupState::Unscheduled {
         found.push(("backup-unscheduled", format!("The backups of {subject} have stopped. {}", backup.summary)));
     }
     if backup.overdue {

@@ -4,13 +4,11 @@ use std::borrow::Cow;
 
 use skep_model::Timestamp;
 use skep_model::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target, TargetSlot};
-use skep_model::overview::{BackupRow, FailedBackup, TargetRow};
+use skep_model::overview::{BackupRow, BackupState, FailedBackup, TargetRow};
 use skep_store::View;
 
 use crate::rows::time;
 use crate::runs::{self, snapshot_row};
-
-pub(crate) const UNSCHEDULED: &str = "unscheduled";
 
 /// Returns `None` if the swarm has no target.
 pub fn target(view: &View, slot: TargetSlot, now: Timestamp) -> Option<TargetRow> {
@@ -53,7 +51,7 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
     let reason = |failure: &BackupFailure| failure.reason.trim_end_matches('.').to_owned();
     let (state, failing, summary) = match (&history.failure, &history.upkeep_failure) {
         _ if history.unscheduled_at.is_some() => (
-            UNSCHEDULED,
+            BackupState::Unscheduled,
             true,
             format!(
                 "It has lost its backup schedule with the target's. Give it another with `skep backup policy {name} \
@@ -61,22 +59,24 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
             ),
         ),
         _ if !has_target => (
-            "no-target",
+            BackupState::NoTarget,
             history.schedule.is_some(),
             "The swarm has no backup target; set one with `skep backup target set URL`.".to_owned(),
         ),
-        (Some(failure), _) => ("failed", true, format!("Its last backup failed: {}. {last_good}", reason(failure))),
-        _ if is_overdue => ("overdue", true, format!("A scheduled backup is late. {last_good}")),
+        (Some(failure), _) => {
+            (BackupState::Failed, true, format!("Its last backup failed: {}. {last_good}", reason(failure)))
+        }
+        _ if is_overdue => (BackupState::Overdue, true, format!("A scheduled backup is late. {last_good}")),
         (None, Some(failure)) => (
-            "upkeep-failed",
+            BackupState::UpkeepFailed,
             true,
             format!("Its test restore or the removal of old snapshots failed: {}.", reason(failure)),
         ),
-        (None, None) if history.last_good.is_some() => ("ok", false, last_good),
-        (None, None) => ("none", false, last_good),
+        (None, None) if history.last_good.is_some() => (BackupState::Ok, false, last_good),
+        (None, None) => (BackupState::None, false, last_good),
     };
     BackupRow {
-        state: state.to_owned(),
+        state,
         summary,
         failing,
         schedule: history.schedule.as_ref().map(ToString::to_string).unwrap_or_default(),

@@ -18,7 +18,7 @@ use skep_model::service::{Mode, Service};
 use skep_model::settings::{ALERTS_CHECK_NETWORK, METRICS_ENABLED};
 use skep_model::signals::Signals;
 use skep_model::time::in_words;
-use skep_model::timeline::TimelineEntry;
+use skep_model::timeline::{EntryKind, TimelineEntry};
 use skep_model::volume::mounts;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
@@ -32,7 +32,14 @@ use crate::urls::domain_of;
 /// Changes within this time before the trouble are mentioned.
 pub const RECENT_CHANGES: Duration = Duration::from_hours(1);
 /// The kinds of the timeline's entries that are changes.
-pub const CHANGE_KINDS: [&str; 6] = ["automation", "change", "deploy", "host", "service", "volume"];
+pub const CHANGE_KINDS: [EntryKind; 6] = [
+    EntryKind::Automation,
+    EntryKind::Change,
+    EntryKind::Deploy,
+    EntryKind::Host,
+    EntryKind::Service,
+    EntryKind::Volume,
+];
 const MAX_CHANGES: usize = 4;
 const MAX_SERVICES: usize = 50;
 
@@ -189,16 +196,16 @@ impl<'a> Graph<'a> {
         };
         let mut changes =
             Vec::from_iter(timeline.iter().rev().filter(|it| !it.subject.is_empty() && is_on_graph(&it.subject)));
-        changes.retain(|entry| entry.kind != "service" || entry.text.contains(CHANGED_FIELDS));
+        changes.retain(|entry| entry.kind != EntryKind::Service || entry.text.contains(CHANGED_FIELDS));
         // The timeline has several entries for one change: its request, its start and its result.
         let mut known = BTreeSet::new();
-        changes.retain(|entry| known.insert((&entry.subject, entry.kind == "change")));
+        changes.retain(|entry| known.insert((&entry.subject, entry.kind == EntryKind::Change)));
         let time = |entry: &TimelineEntry| Timestamp::parse_rfc3339(&entry.time).unwrap_or_default();
-        let results = Vec::from_iter(changes.iter().copied().filter(|entry| entry.kind != "change"));
+        let results = Vec::from_iter(changes.iter().copied().filter(|entry| entry.kind != EntryKind::Change));
         let has_result = |request: &TimelineEntry| {
             results.iter().any(|it| it.subject == request.subject && time(it) >= time(request))
         };
-        changes.retain(|entry| entry.kind != "change" || !has_result(entry));
+        changes.retain(|entry| entry.kind != EntryKind::Change || !has_result(entry));
         let sentences = changes.into_iter().take(MAX_CHANGES).filter_map(|entry| {
             let ago = in_words(self.now.since(Timestamp::parse_rfc3339(&entry.time)?));
             Some(format!("Changed {ago} ago: {}", entry.text))

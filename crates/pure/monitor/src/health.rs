@@ -6,7 +6,7 @@ use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::explain::Topic;
-use skep_model::overview::{Health, ServiceRow, Tone};
+use skep_model::overview::{Health, HealthState, ServiceRow, Tone};
 use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::stack::{Failure, Outcome, Phase, Stack};
@@ -14,10 +14,11 @@ use skep_model::task::Task;
 use skep_model::workload::WorkloadRules;
 use skep_store::View;
 
-const SUPERSEDED: (&str, Tone, &str) = ("superseded", Tone::Idle, "was superseded by a newer one before its end");
+const SUPERSEDED: (HealthState, Tone, &str) =
+    (HealthState::Superseded, Tone::Idle, "was superseded by a newer one before its end");
 
-pub(crate) fn health(state: &str, tone: Tone, summary: impl Into<String>) -> Health {
-    Health { state: state.to_owned(), tone, summary: summary.into() }
+pub(crate) fn health(state: HealthState, tone: Tone, summary: impl Into<String>) -> Health {
+    Health { state, tone, summary: summary.into() }
 }
 
 /// Ends a text with exactly one full stop.
@@ -61,15 +62,17 @@ impl Deploy {
         let revision = self.revision;
         Some(match self.steps.get(service)? {
             Step::Done => return None,
-            Step::Waiting(others) if !others.is_empty() => {
-                health("waiting", Tone::Busy, format!("Revision {revision} waits for {}.", others.join(", ")))
-            }
-            Step::Removing => health("removing", Tone::Busy, "It is no longer part of the stack."),
-            Step::Failed => health("failing", Tone::Bad, format!("It fails in revision {revision}.")),
+            Step::Waiting(others) if !others.is_empty() => health(
+                HealthState::Waiting,
+                Tone::Busy,
+                format!("Revision {revision} waits for {}.", others.join(", ")),
+            ),
+            Step::Removing => health(HealthState::Removing, Tone::Busy, "It is no longer part of the stack."),
+            Step::Failed => health(HealthState::Failing, Tone::Bad, format!("It fails in revision {revision}.")),
             _ if self.failed.is_some() => {
-                health("rolling back", Tone::Warning, format!("Revision {revision} is being rolled back."))
+                health(HealthState::RollingBack, Tone::Warning, format!("Revision {revision} is being rolled back."))
             }
-            _ => health("deploying", Tone::Busy, format!("Revision {revision} is being deployed.")),
+            _ => health(HealthState::Deploying, Tone::Busy, format!("Revision {revision} is being deployed.")),
         })
     }
 }
@@ -101,28 +104,44 @@ pub(crate) fn of_watched_revision(stack: &Stored<'_, Stack>, number: u64) -> Hea
 }
 
 /// Returns a revision's state, its tone, and the rest of a sentence about it.
-fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static str) {
+fn fate(stack: &Stored<'_, Stack>, number: u64) -> (HealthState, Tone, &'static str) {
     let rollout = stack.status.rollout.as_ref();
     let phase = rollout.filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase);
     match (stack.status.ended.get(&number).map(|ended| &ended.outcome), phase) {
-        (Some(Outcome::Deployed), _) => ("deployed", Tone::Good, "was deployed"),
-        (Some(Outcome::TakenBack { .. }), _) => ("rolled back", Tone::Warning, "failed and was rolled back"),
-        (Some(Outcome::NotRestored { .. }), _) => ("failed", Tone::Bad, "failed, and the stack is not as before"),
-        (Some(Outcome::Interrupted), _) => {
-            ("interrupted", Tone::Warning, "was interrupted: another request changed or removed the stack's services")
+        (Some(Outcome::Deployed), _) => (HealthState::Deployed, Tone::Good, "was deployed"),
+        (Some(Outcome::TakenBack { .. }), _) => (HealthState::RolledBack, Tone::Warning, "failed and was rolled back"),
+        (Some(Outcome::NotRestored { .. }), _) => {
+            (HealthState::Failed, Tone::Bad, "failed, and the stack is not as before")
         }
+        (Some(Outcome::Interrupted), _) => (
+            HealthState::Interrupted,
+            Tone::Warning,
+            "was interrupted: another request changed or removed the stack's services",
+        ),
         (Some(Outcome::Superseded), _) => SUPERSEDED,
-        (None, Some(Phase::Fetching)) => ("deploying", Tone::Busy, "waits for the nodes to fetch its images"),
-        (None, Some(Phase::Closing)) => ("deploying", Tone::Busy, "closes its database to clients, for the dump"),
-        (None, Some(Phase::BackingUp(_))) => ("deploying", Tone::Busy, "waits for the backup of its volumes"),
-        (None, Some(Phase::Restoring(_))) if number == 1 => {
-            ("deploying", Tone::Busy, "waits for its copy of the backup")
+        (None, Some(Phase::Fetching)) => {
+            (HealthState::Deploying, Tone::Busy, "waits for the nodes to fetch its images")
         }
-        (None, Some(Phase::Restoring(_))) => ("rolling back", Tone::Busy, "waits for the restore of its volumes"),
-        (None, Some(Phase::TakingBack { .. })) => ("rolling back", Tone::Warning, "failed and is being rolled back"),
+        (None, Some(Phase::Closing)) => {
+            (HealthState::Deploying, Tone::Busy, "closes its database to clients, for the dump")
+        }
+        (None, Some(Phase::BackingUp(_))) => {
+            (HealthState::Deploying, Tone::Busy, "waits for the backup of its volumes")
+        }
+        (None, Some(Phase::Restoring(_))) if number == 1 => {
+            (HealthState::Deploying, Tone::Busy, "waits for its copy of the backup")
+        }
+        (None, Some(Phase::Restoring(_))) => {
+            (HealthState::RollingBack, Tone::Busy, "waits for the restore of its volumes")
+        }
+        (None, Some(Phase::TakingBack { .. })) => {
+            (HealthState::RollingBack, Tone::Warning, "failed and is being rolled back")
+        }
         (None, None) if number != stack.spec.wanted => SUPERSEDED,
-        (None, None) if rollout.is_some() => ("waiting", Tone::Busy, "waits for the deploy before it to end"),
-        (None, None | Some(Phase::Applying)) => ("deploying", Tone::Busy, "is being deployed"),
+        (None, None) if rollout.is_some() => {
+            (HealthState::Waiting, Tone::Busy, "waits for the deploy before it to end")
+        }
+        (None, None | Some(Phase::Applying)) => (HealthState::Deploying, Tone::Busy, "is being deployed"),
     }
 }
 
@@ -144,7 +163,7 @@ pub(crate) fn is_held_by_user(service: &Service) -> bool {
 
 /// The state of an idle preview and its services.
 pub(crate) fn asleep() -> Health {
-    health("asleep", Tone::Idle, "The next request to the preview wakes it.")
+    health(HealthState::Asleep, Tone::Idle, "The next request to the preview wakes it.")
 }
 
 pub(crate) fn of_stopped(view: &View, service: &Service) -> Health {
@@ -153,11 +172,13 @@ pub(crate) fn of_stopped(view: &View, service: &Service) -> Health {
     }
     let placed = view.tasks_of_service(&service.id).filter(|task| task.node_id.is_some());
     match placed.filter(|task| !task.status.state.is_terminal()).map(|task| view.is_lost(task)).min() {
-        Some(false) => health("stopping", Tone::Busy, "A user has stopped it, and its tasks are ending."),
-        Some(true) => {
-            health("stopping", Tone::Warning, "A user has stopped it, but a task may still run on a node that is down.")
-        }
-        None => health("stopped", Tone::Idle, "A user has stopped it."),
+        Some(false) => health(HealthState::Stopping, Tone::Busy, "A user has stopped it, and its tasks are ending."),
+        Some(true) => health(
+            HealthState::Stopping,
+            Tone::Warning,
+            "A user has stopped it, but a task may still run on a node that is down.",
+        ),
+        None => health(HealthState::Stopped, Tone::Idle, "A user has stopped it."),
     }
 }
 
@@ -170,7 +191,7 @@ pub(crate) fn of_service(
     deploy: Option<&Deploy>,
 ) -> Health {
     if deploy.is_some_and(|deploy| deploy.is_removed) {
-        return health("removing", Tone::Busy, "Its stack is being removed.");
+        return health(HealthState::Removing, Tone::Busy, "Its stack is being removed.");
     }
     let finding = row.finding.as_ref().map(|finding| finding.says.clone());
     let update = service.update_status.as_ref();
@@ -188,24 +209,30 @@ pub(crate) fn of_service(
     let failure = deploy.and_then(|deploy| deploy.failed.as_ref()).filter(|(name, _)| *name == row.name);
     let at_work = match update.map(|update| update.state) {
         _ if is_held_by_user(service) && !row.failing => {
-            Some(health("paused", Tone::Idle, "Its Kubernetes object is paused or suspended."))
+            Some(health(HealthState::Paused, Tone::Idle, "Its Kubernetes object is paused or suspended."))
         }
-        Some(UpdateState::Paused) => Some(health("paused", Tone::Bad, format!("Its update is paused: {}", message()))),
+        Some(UpdateState::Paused) => {
+            Some(health(HealthState::Paused, Tone::Bad, format!("Its update is paused: {}", message())))
+        }
         Some(UpdateState::RollbackPaused) => {
-            Some(health("paused", Tone::Bad, format!("Its rollback is paused: {}", message())))
+            Some(health(HealthState::Paused, Tone::Bad, format!("Its rollback is paused: {}", message())))
         }
-        Some(UpdateState::RollbackStarted) => Some(health("rolling back", Tone::Warning, updated())),
-        Some(UpdateState::Updating) if is_rolled_back => Some(health("rolling back", Tone::Warning, updated())),
+        Some(UpdateState::RollbackStarted) => Some(health(HealthState::RollingBack, Tone::Warning, updated())),
+        Some(UpdateState::Updating) if is_rolled_back => {
+            Some(health(HealthState::RollingBack, Tone::Warning, updated()))
+        }
         _ if view.is_recovering() && row.running < row.desired => {
-            Some(health("starting", Tone::Busy, "It waits until the swarm's images and data are restored."))
+            Some(health(HealthState::Starting, Tone::Busy, "It waits until the swarm's images and data are restored."))
         }
-        _ if row.failing => {
-            Some(health("failing", Tone::Bad, finding.as_deref().unwrap_or("Its tasks have failed repeatedly.")))
-        }
+        _ if row.failing => Some(health(
+            HealthState::Failing,
+            Tone::Bad,
+            finding.as_deref().unwrap_or("Its tasks have failed repeatedly."),
+        )),
         Some(UpdateState::Updating) if view.holding_trial(service).is_some() => view
             .holding_trial(service)
-            .map(|trial| health("canary", Tone::Busy, format!("Its canary has {}.", trial.counts))),
-        Some(UpdateState::Updating) => Some(health("updating", Tone::Busy, updated())),
+            .map(|trial| health(HealthState::Canary, Tone::Busy, format!("Its canary has {}.", trial.counts))),
+        Some(UpdateState::Updating) => Some(health(HealthState::Updating, Tone::Busy, updated())),
         _ => deploy.and_then(|deploy| deploy.of_pending(&row.name)),
     };
     if let Some(state) = at_work.or_else(|| failure.map(|(_, state)| state.clone())) {
@@ -218,30 +245,36 @@ pub(crate) fn of_service(
     let problem = row.automation.iter().map(|feature| &feature.problem).find(|problem| !problem.is_empty());
     if view.is_scheduled(&service.spec) {
         return match problem {
-            Some(problem) => health("needs attention", Tone::Warning, problem),
-            None if row.desired > 0 => health("running", Tone::Busy, "A run is under way."),
-            None => health("scheduled", Tone::Good, "It waits for its next run."),
+            Some(problem) => health(HealthState::NeedsAttention, Tone::Warning, problem),
+            None if row.desired > 0 => health(HealthState::Running, Tone::Busy, "A run is under way."),
+            None => health(HealthState::Scheduled, Tone::Good, "It waits for its next run."),
         };
     }
     if let Some(gap) = Gap::of(view, service) {
-        return health("needs attention", Tone::Warning, gap.to_string());
+        return health(HealthState::NeedsAttention, Tone::Warning, gap.to_string());
     }
     match service.spec.mode.is_job() {
-        true if has_completed => health("completed", Tone::Good, ""),
+        true if has_completed => health(HealthState::Completed, Tone::Good, ""),
         true if census.running == 0 && is_rolled_back_job(view, service) => {
-            health("rolled back", Tone::Warning, "Its deploy was rolled back before it had completed.")
+            health(HealthState::RolledBack, Tone::Warning, "Its deploy was rolled back before it had completed.")
         }
-        true => health("running", Tone::Busy, "The job has not completed yet."),
-        false if census.missing > 0 => health("starting", Tone::Busy, finding.unwrap_or_default()),
+        true => health(HealthState::Running, Tone::Busy, "The job has not completed yet."),
+        false if census.missing > 0 => health(HealthState::Starting, Tone::Busy, finding.unwrap_or_default()),
         false if standing_rollback(view, service).is_some() => {
-            health("rolled back", Tone::Warning, "Its last update was rolled back.")
+            health(HealthState::RolledBack, Tone::Warning, "Its last update was rolled back.")
         }
-        false if problem.is_some() => health("needs attention", Tone::Warning, problem.cloned().unwrap_or_default()),
-        false if view.scaled_count(service) == Some(0) => health("asleep", Tone::Good, "The next request wakes it."),
-        false if census.running == 0 && census.exited > 0 => {
-            health("exited", Tone::Idle, "Its tasks have exited with code 0, and the restart policy starts no others.")
+        false if problem.is_some() => {
+            health(HealthState::NeedsAttention, Tone::Warning, problem.cloned().unwrap_or_default())
         }
-        false if row.desired == 0 => health("stopped", Tone::Idle, "No task is wanted."),
-        false => health("running", Tone::Good, crate::verdict::remark(view, service)),
+        false if view.scaled_count(service) == Some(0) => {
+            health(HealthState::Asleep, Tone::Good, "The next request wakes it.")
+        }
+        false if census.running == 0 && census.exited > 0 => health(
+            HealthState::Exited,
+            Tone::Idle,
+            "Its tasks have exited with code 0, and the restart policy starts no others.",
+        ),
+        false if row.desired == 0 => health(HealthState::Stopped, Tone::Idle, "No task is wanted."),
+        false => health(HealthState::Running, Tone::Good, crate::verdict::remark(view, service)),
     }
 }

@@ -2,13 +2,13 @@
 //! or records the end of tasks, so such states may be out of date.
 
 use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::overview::{Health, Overview, Tone, VolumeRow};
+use skep_model::overview::{Health, HealthState, NodeRowState, Overview, ReplicationState, Tone, VolumeRow};
 
 const REASON: &str = "The swarm has no leader, so nothing is checked, and this is the last known state.";
 
 pub fn doubt_state(health: &mut Health) {
     if health.tone < Tone::Warning {
-        *health = crate::health::health("unknown", Tone::Warning, REASON);
+        *health = crate::health::health(HealthState::Unknown, Tone::Warning, REASON);
     }
 }
 
@@ -16,14 +16,14 @@ pub fn doubt_state(health: &mut Health) {
 pub fn doubt_volume(volume: &mut VolumeRow) {
     if let Some(replication) = &mut volume.replication {
         replication.summary = format!("{REASON} {}", replication.summary);
-        (replication.state, replication.failing) = ("unknown".to_owned(), true);
+        (replication.state, replication.failing) = (ReplicationState::Unknown, true);
     }
     volume.summary = format!("{REASON} {}", volume.summary);
 }
 
 pub fn doubt_overview(overview: &mut Overview) {
-    for node in overview.nodes.values_mut().flatten().filter(|node| node.state == "ready") {
-        "unknown".clone_into(&mut node.state);
+    for node in overview.nodes.values_mut().flatten().filter(|node| node.state == NodeRowState::Ready) {
+        node.state = NodeRowState::Unknown;
     }
     overview.volumes.values_mut().flatten().for_each(doubt_volume);
     let services = overview.services.values_mut().flatten().map(|row| &mut row.health);

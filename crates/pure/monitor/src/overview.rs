@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_model::backup::TargetSlot;
 use skep_model::node::{Availability, Node};
-use skep_model::overview::{NodeRow, Overview, TaskRow};
+use skep_model::overview::{NodeRow, Overview, TaskRow, TaskRowState};
 use skep_model::task::{Resources, Task, TaskState};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
@@ -119,8 +119,8 @@ fn node_row(
         paths: if is_down(node) { Vec::new() } else { metrics.paths(&node.id) },
         role: word(node.spec.role),
         leader: leader == Some(&node.id),
-        state: word(node.status.state),
-        availability: word(node.spec.availability),
+        state: node.status.state.into(),
+        availability: node.spec.availability.into(),
         cpus: node.description.nano_cpus as f64 / 1e9,
         memory: node.description.memory_bytes,
         disk: metrics.disk_size(&node.id),
@@ -156,7 +156,7 @@ fn task_row(view: &View, task: &Task) -> TaskRow {
         service: task.service_id.to_string(),
         image: image(&task.spec),
         node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
-        state: if task.is_wanted() { status.state.as_str() } else { "stopping" }.to_owned(),
+        state: if task.is_wanted() { status.state.into() } else { TaskRowState::Stopping },
         since: status.at.to_string(),
         outdated: view.service(&task.service_id).is_some_and(|service| health::is_outdated(service, task)),
         error: status.error.clone(),

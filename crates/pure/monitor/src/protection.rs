@@ -2,7 +2,7 @@
 
 use skep_access::{data_without_home, why_not_loadable};
 use skep_model::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};
-use skep_model::overview::{BackupRow, BackupStatus, DataRow};
+use skep_model::overview::{BackupRow, BackupStatus, DataKind, DataRow, ProtectionLevel};
 use skep_model::resource::Stored;
 use skep_model::time::in_words;
 use skep_model::volume::Volume;
@@ -16,10 +16,14 @@ use crate::rows::hostname;
 
 pub(crate) const REHEARSAL: &str = "This swarm is a rehearsal: it makes no backup, runs no schedule, follows no branch, \
     sends no alert and orders no certificate. `skep backup end-rehearsal` makes it production.";
-/// The words of [`DataRow::protection`], the gravest first.
-const LEVELS: [&str; 5] = [UNPROTECTED, FAILING, "pending", "off", "protected"];
-const UNPROTECTED: &str = "unprotected";
-const FAILING: &str = "failing";
+/// The values of [`DataRow::protection`], the gravest first.
+const LEVELS: [ProtectionLevel; 5] = [
+    ProtectionLevel::Unprotected,
+    ProtectionLevel::Failing,
+    ProtectionLevel::Pending,
+    ProtectionLevel::Off,
+    ProtectionLevel::Protected,
+];
 const EVERYTHING: &str = "everything";
 
 pub fn status(view: &View, now: Timestamp) -> BackupStatus {
@@ -49,11 +53,11 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
     BackupStatus { rehearsal: view.is_rehearsal(), data, notes }
 }
 
-fn unsaved(name: &str, kind: &str, note: String) -> DataRow {
+fn unsaved(name: &str, kind: DataKind, note: String) -> DataRow {
     DataRow {
         name: name.to_owned(),
-        kind: kind.to_owned(),
-        protection: UNPROTECTED.to_owned(),
+        kind,
+        protection: ProtectionLevel::Unprotected,
         would_lose: EVERYTHING.to_owned(),
         note,
         ..DataRow::default()
@@ -61,31 +65,34 @@ fn unsaved(name: &str, kind: &str, note: String) -> DataRow {
 }
 
 /// Describes one repository. `is_taken_along` says that the schedule of another saves it, too.
-fn saved(view: &View, name: &str, kind: &str, is_taken_along: bool, now: Timestamp) -> DataRow {
+fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Timestamp) -> DataRow {
     let [first, second] = TargetSlot::BOTH.map(|slot| backups::row(view, slot, name, now).unwrap_or_default());
     let is_scheduled = is_taken_along || !first.schedule.is_empty();
     let has_target = view.backup_target(TargetSlot::First).is_some();
     let (protection, note) = if view.protection(name).is_some_and(|policy| policy.off.is_some()) {
-        ("off", String::new())
+        (ProtectionLevel::Off, String::new())
     } else if !has_target || view.is_rehearsal() {
-        (UNPROTECTED, String::new())
+        (ProtectionLevel::Unprotected, String::new())
     } else if !is_scheduled && !first.failing {
-        (UNPROTECTED, "It has no schedule: `skep backup target set URL --schedule @daily` gives one to all.".to_owned())
+        (
+            ProtectionLevel::Unprotected,
+            "It has no schedule: `skep backup target set URL --schedule @daily` gives one to all.".to_owned(),
+        )
     } else if first.failing {
-        (if is_scheduled { FAILING } else { UNPROTECTED }, first.summary.clone())
+        (if is_scheduled { ProtectionLevel::Failing } else { ProtectionLevel::Unprotected }, first.summary.clone())
     } else if second.failing {
-        (FAILING, format!("In the second target: {}", second.summary))
+        (ProtectionLevel::Failing, format!("In the second target: {}", second.summary))
     } else if first.last_good.is_none() {
-        ("pending", "It has no backup yet: `skep backup now` makes one.".to_owned())
+        (ProtectionLevel::Pending, "It has no backup yet: `skep backup now` makes one.".to_owned())
     } else if second.last_good.is_none() && view.backup_target(TargetSlot::Second).is_some() {
-        ("pending", "The second target has no backup of it yet: `skep backup now` makes one.".to_owned())
+        (ProtectionLevel::Pending, "The second target has no backup of it yet: `skep backup now` makes one.".to_owned())
     } else {
-        ("protected", String::new())
+        (ProtectionLevel::Protected, String::new())
     };
     let moment = |row: &BackupRow| row.last_good.as_ref().map(|last| last.moment.clone()).unwrap_or_default();
     let age = last_good(view, name).filter(|_| first.last_good.is_some()).map(|last| now.since(last.moment));
     DataRow {
-        protection: protection.to_owned(),
+        protection,
         last_backup: moment(&first),
         second_backup: moment(&second),
         would_lose: age.map_or_else(|| EVERYTHING.to_owned(), |age| format!("the last {}", in_words(age))),
@@ -103,14 +110,15 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     let name = volume.name;
     let folder = volume.spec.labels.get(FOLDER_LABEL);
     let kind = match (folder, split_volume_name(name)) {
-        (Some(_), _) => "folder",
-        (None, Some(_)) => "claim",
-        (None, None) => "volume",
+        (Some(_), _) => DataKind::Folder,
+        (None, Some(_)) => DataKind::Claim,
+        (None, None) => DataKind::Volume,
     };
-    let mut row = saved(view, name, kind, false, now);
+    let mut row = saved(view, name, kind.clone(), false, now);
     row.stack = volume.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default();
     row.node = volume.status.home.node().map(|home| hostname(view, home)).unwrap_or_default();
-    let Some(last) = last_good(view, name).filter(|_| ["pending", "protected"].contains(&row.protection.as_str()))
+    let Some(last) = last_good(view, name)
+        .filter(|_| matches!(row.protection, ProtectionLevel::Pending | ProtectionLevel::Protected))
     else {
         return row;
     };
@@ -119,15 +127,15 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
             && last_good(view, other).is_none_or(|it| it.moment < last.moment)
     };
     if last.is_hollow() {
-        FAILING.clone_into(&mut row.protection);
+        row.protection = ProtectionLevel::Failing;
         EVERYTHING.clone_into(&mut row.would_lose);
         "Its last backup holds nothing: `skep backup now` makes another.".clone_into(&mut row.note);
     } else if let Some(other) = last.details.companions.iter().find(is_behind) {
-        FAILING.clone_into(&mut row.protection);
+        row.protection = ProtectionLevel::Failing;
         row.would_lose = saved(view, other, kind, false, now).would_lose;
         row.note = format!("It comes back only together with {other}, whose backup is older.");
     } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name)).flatten() {
-        FAILING.clone_into(&mut row.protection);
+        row.protection = ProtectionLevel::Failing;
         row.note = format!("Its dump would not come back by itself, because {reason}.");
     }
     row
@@ -136,15 +144,17 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
 /// The swarm's state, and the images that only the nodes have.
 fn of_state(view: &View, now: Timestamp) -> Vec<DataRow> {
     let is_taken_along = view.all::<BackupHistory>().any(|history| history.spec.schedule.is_some());
-    let state = saved(view, SWARM_STATE, "state", is_taken_along, now);
+    let state = saved(view, SWARM_STATE, DataKind::State, is_taken_along, now);
     let details = last_good(view, SWARM_STATE).map(|last| &last.details);
     let mut rows = Vec::new();
     if let Some(details) = details.filter(|details| !details.images.is_empty()) {
         let name = format!("{IMAGES} ({})", details.images.len());
-        rows.push(DataRow { name, kind: "image".to_owned(), note: String::new(), ..state.clone() });
+        rows.push(DataRow { name, kind: DataKind::Image, note: String::new(), ..state.clone() });
     }
     let lacking = details.into_iter().flat_map(|details| &details.unsaved_images);
-    rows.extend(lacking.map(|(name, reason)| unsaved(name, "image", format!("It could not be saved: {reason}."))));
+    rows.extend(
+        lacking.map(|(name, reason)| unsaved(name, DataKind::Image, format!("It could not be saved: {reason}."))),
+    );
     rows.push(state);
     rows
 }

@@ -3,7 +3,7 @@
 use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;
 use skep_model::backup::{IMAGES, LOADER_LABEL, StepState, subject};
-use skep_model::overview::{JobRow, RecoveryRow, StartProof};
+use skep_model::overview::{JobRow, JobRowState, RecoveryRow, StartProof};
 use skep_store::View;
 
 use crate::runs;
@@ -21,17 +21,19 @@ pub fn row(view: &View, now: Timestamp) -> Option<RecoveryRow> {
     };
     for step in &recovery.steps {
         let names = step.work.volumes().into_iter();
-        let job = |name: &str, state: &str, progress: &str| JobRow {
+        let job = |name: &str, state: JobRowState, progress: &str| JobRow {
             kind: "restore".to_owned(),
             volume: name.to_owned(),
-            state: state.to_owned(),
+            state,
             progress: progress.to_owned(),
             ..JobRow::default()
         };
         match &step.state {
-            StepState::Waiting => row.jobs.extend(names.map(|name| job(name, "waiting", "waiting for its turn"))),
+            StepState::Waiting => {
+                row.jobs.extend(names.map(|name| job(name, JobRowState::Waiting, "waiting for its turn")))
+            }
             StepState::Running(run) => row.jobs.extend(runs::row(view, run).into_iter().flat_map(|run| run.jobs)),
-            StepState::Done => row.jobs.extend(names.map(|name| job(name, "done", "restored"))),
+            StepState::Done => row.jobs.extend(names.map(|name| job(name, JobRowState::Done, "restored"))),
             StepState::Failed(reason) => {
                 let lost = names.filter(|name| *name == IMAGES || view.awaits_recovery(name));
                 row.missing.extend(lost.map(|name| format!("The restore of {} failed: {reason}.", subject(name))));

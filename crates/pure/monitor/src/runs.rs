@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
 use skep_model::backup::{BackupRun, Job, JobProgress, JobResult, JobState, Lineage, Part, Snapshot, Stage, Work};
-use skep_model::overview::{JobRow, RunRow, SnapshotRow};
+use skep_model::overview::{JobRow, JobRowState, RunRow, RunRowState, SnapshotRow};
 use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
 use skep_store::View;
@@ -37,16 +37,16 @@ pub(crate) fn current_jobs(view: &View) -> BTreeMap<String, JobRow> {
 
 fn describe(view: &View, run: &Run<'_>) -> RunRow {
     let (state, ended_at) = match run.status.stage {
-        Stage::Waiting => ("waiting", None),
-        Stage::Preparing | Stage::Freezing(_) | Stage::Thawing(_) => ("running", None),
-        Stage::Ended(at) if run.status.failures.is_empty() => ("done", Some(at)),
-        Stage::Ended(at) if run.spec.is_cancelled => ("cancelled", Some(at)),
-        Stage::Ended(at) => ("failed", Some(at)),
+        Stage::Waiting => (RunRowState::Waiting, None),
+        Stage::Preparing | Stage::Freezing(_) | Stage::Thawing(_) => (RunRowState::Running, None),
+        Stage::Ended(at) if run.status.failures.is_empty() => (RunRowState::Done, Some(at)),
+        Stage::Ended(at) if run.spec.is_cancelled => (RunRowState::Cancelled, Some(at)),
+        Stage::Ended(at) => (RunRowState::Failed, Some(at)),
     };
     RunRow {
         id: run.name.to_owned(),
         kind: kind(&run.spec.work).to_owned(),
-        state: state.to_owned(),
+        state,
         requested: run.spec.is_requested,
         second: !run.spec.slot.is_first(),
         created_at: run.meta.created_at.to_string(),
@@ -87,9 +87,9 @@ fn job(view: &View, run: &Run<'_>, name: &str) -> JobRow {
     } else if let Some(part) = run.status.parts.get(name) {
         under_way(view, run, part, row)
     } else if source.is_some() && run.status.stage != Stage::Waiting {
-        in_state(row, "working", "stopping the tasks and swapping")
+        in_state(row, JobRowState::Working, "stopping the tasks and swapping")
     } else {
-        in_state(row, "waiting", "waiting for its turn")
+        in_state(row, JobRowState::Waiting, "waiting for its turn")
     }
 }
 
@@ -111,17 +111,19 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
         Work::Upkeep(_) => ("checking the repository", "finishing"),
     };
     match state {
-        None => in_state(row, "waiting", format!("waiting for {host}")),
-        Some(JobState::Preparing(progress)) => counted(row, "preparing", "uploading ahead of the pause", *progress),
-        Some(JobState::Prepared) => in_state(row, "preparing", "waiting for the moment of the backup"),
-        Some(JobState::Frozen) => in_state(row, "frozen", "its writers are paused"),
-        Some(JobState::Working(progress)) => counted(row, "working", activity, *progress),
-        Some(JobState::Done(_)) => in_state(row, "working", outlook),
-        Some(JobState::Failed(_)) => in_state(row, "working", "ending"),
+        None => in_state(row, JobRowState::Waiting, format!("waiting for {host}")),
+        Some(JobState::Preparing(progress)) => {
+            counted(row, JobRowState::Preparing, "uploading ahead of the pause", *progress)
+        }
+        Some(JobState::Prepared) => in_state(row, JobRowState::Preparing, "waiting for the moment of the backup"),
+        Some(JobState::Frozen) => in_state(row, JobRowState::Frozen, "its writers are paused"),
+        Some(JobState::Working(progress)) => counted(row, JobRowState::Working, activity, *progress),
+        Some(JobState::Done(_)) => in_state(row, JobRowState::Working, outlook),
+        Some(JobState::Failed(_)) => in_state(row, JobRowState::Working, "ending"),
     }
 }
 
-fn counted(row: JobRow, state: &str, activity: &str, progress: JobProgress) -> JobRow {
+fn counted(row: JobRow, state: JobRowState, activity: &str, progress: JobProgress) -> JobRow {
     let JobProgress { files, bytes, total_bytes, awaits_target } = progress;
     let activity = if awaits_target { "waiting for the target, which is busy or away" } else { activity };
     // The total is an estimate, which a growing volume exceeds.
@@ -154,15 +156,15 @@ fn done(mut row: JobRow, result: &JobResult) -> JobRow {
     if let Some(snapshot) = &row.snapshot {
         (row.files, row.done_bytes, row.total_bytes) = (snapshot.files, snapshot.bytes, Some(snapshot.bytes));
     }
-    in_state(row, "done", words)
+    in_state(row, JobRowState::Done, words)
 }
 
 fn failed(row: JobRow, reason: &str) -> JobRow {
-    in_state(JobRow { error: reason.to_owned(), ..row }, "failed", format!("failed: {reason}"))
+    in_state(JobRow { error: reason.to_owned(), ..row }, JobRowState::Failed, format!("failed: {reason}"))
 }
 
-fn in_state(row: JobRow, state: &str, progress: impl Into<String>) -> JobRow {
-    JobRow { state: state.to_owned(), progress: progress.into(), ..row }
+fn in_state(row: JobRow, state: JobRowState, progress: impl Into<String>) -> JobRow {
+    JobRow { state, progress: progress.into(), ..row }
 }
 
 pub fn snapshot_row(volume: &str, snapshot: &Snapshot) -> SnapshotRow {

@@ -8,7 +8,7 @@ use skep_control::census::{Census, has_crashed, has_ended_with_host};
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
-use skep_model::overview::{Health, ServiceRow, Tone};
+use skep_model::overview::{Health, HealthState, ServiceRow, ServiceRowMode, Tone};
 use skep_model::service::{Mode, PortConfig, Protocol, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
@@ -106,7 +106,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let visited = crate::verdict::of(view, service, counts, deploy.is_some_and(|deploy| !deploy.steps.is_empty()), now);
     let is_short = !spec.mode.is_job() && counts.missing > 0;
-    let is_frozen = visited.is_some_and(|(state, _)| state == crate::verdict::FROZEN);
+    let is_frozen = matches!(visited, Some((HealthState::Frozen, _)));
     let lacks_data = (failing || is_short || is_frozen) && {
         let waiting = slots_without_data(view, service);
         !waiting.is_empty() && !is_failing(view, service, &counts, &waiting, now)
@@ -118,7 +118,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         stack: stack_of(service).to_owned(),
         owner: owner.map_or_else(String::new, |object| format!("{}/{}", object.resource, object.name)),
         image: image(&spec.task),
-        mode: if is_scheduled { "scheduled" } else { mode_word(spec.mode) }.to_owned(),
+        mode: if is_scheduled { ServiceRowMode::Scheduled } else { spec.mode.into() },
         running: counts.running,
         desired: counts.desired,
         ports: ports(view, service).join(", "),
@@ -135,7 +135,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     }
     let of_tasks = health::of_service(view, service, &row, counts, deploy);
     let cause = row.finding.as_ref().map_or("", |finding| &finding.says);
-    let of_visitors = visited.map(|(state, tone)| health::health(state, tone, cause));
+    let of_visitors = visited.clone().map(|(state, tone)| health::health(state, tone, cause));
     // The last of equally bad states wins.
     let of_tasks = (of_tasks.tone > Tone::Good || visited.is_none()).then_some(of_tasks);
     // A change under way may be the cure. The runs of a schedule are no change.

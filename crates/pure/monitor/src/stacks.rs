@@ -12,7 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::overview::{GitRow, Health, PreviewList, PreviewRow, ServiceRow, StackRow, Tone};
+use skep_model::overview::{GitRow, Health, HealthState, PreviewList, PreviewRow, ServiceRow, StackRow, Tone};
 use skep_model::resource::Stored;
 use skep_model::service::Service;
 use skep_model::stack::git::GitSource;
@@ -75,9 +75,9 @@ pub fn previews(view: &View, production: &str, now: Timestamp) -> PreviewList {
 fn before_first_deploy(view: &View, stack: &str) -> StackRow {
     let row = row(view, stack, &[]);
     let health = match &row.git {
-        Some(git) if !git.error.is_empty() => health("not deployed", Tone::Warning, &git.error),
-        Some(git) if git.commit.is_empty() => health("building", Tone::Busy, ""),
-        Some(_) | None => health("not deployed", Tone::Idle, ""),
+        Some(git) if !git.error.is_empty() => health(HealthState::NotDeployed, Tone::Warning, &git.error),
+        Some(git) if git.commit.is_empty() => health(HealthState::Building, Tone::Busy, ""),
+        Some(_) | None => health(HealthState::NotDeployed, Tone::Idle, ""),
     };
     StackRow { health, ..row }
 }
@@ -166,7 +166,8 @@ fn of_stopped(view: &View, members: &[&Member<'_>]) -> Option<Health> {
         return Some(health::asleep());
     }
     let names = Vec::from_iter(stopped.map(|(service, _)| service.spec.short_name())).join(", ");
-    let state = if members.iter().any(|(_, row)| row.running > 0) { "partly stopped" } else { "stopped" };
+    let state =
+        if members.iter().any(|(_, row)| row.running > 0) { HealthState::PartlyStopped } else { HealthState::Stopped };
     (!names.is_empty()).then(|| health(state, Tone::Idle, format!("A user has stopped {names}.")))
 }
 
@@ -174,10 +175,14 @@ fn of_stopped(view: &View, members: &[&Member<'_>]) -> Option<Health> {
 /// the services does.
 fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
     let last_deploy = match stack {
-        Some(stack) if stack.spec.is_removed => return health("removing", Tone::Busy, "It is being removed."),
+        Some(stack) if stack.spec.is_removed => {
+            return health(HealthState::Removing, Tone::Busy, "It is being removed.");
+        }
         Some(stack) if stack.spec.is_busy(stack.status) => {
             let deploy = health::of_revision(stack, stack.spec.wanted);
-            let Some((_, row)) = members.iter().find(|(_, row)| row.health.state == "down") else { return deploy };
+            let Some((_, row)) = members.iter().find(|(_, row)| row.health.state == HealthState::Down) else {
+                return deploy;
+            };
             return Health {
                 summary: format!("{}: {} {}", row.name, row.health.summary, deploy.summary),
                 ..row.health.clone()
@@ -186,10 +191,15 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         Some(stack) => health::standing_failure(stack).map(|_| health::of_revision(stack, stack.spec.wanted)),
         None => None,
     };
-    let branch = git.filter(|git| !git.error.is_empty()).map(|git| health("behind", Tone::Warning, &git.error));
+    let branch =
+        git.filter(|git| !git.error.is_empty()).map(|git| health(HealthState::Behind, Tone::Warning, &git.error));
     let build = git.filter(|git| !git.building.is_empty()).map(|git| {
         let commit = skep_model::stack::git::short(&git.building);
-        health("building", Tone::Busy, format!("Commit {commit} is being built. A newer commit cancels that."))
+        health(
+            HealthState::Building,
+            Tone::Busy,
+            format!("Commit {commit} is being built. A newer commit cancels that."),
+        )
     });
     let worst = members.iter().max_by_key(|(service, row)| {
         let is_scheduled = view.is_scheduled(&service.spec);
@@ -198,14 +208,18 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         (tone, is_lasting(view, service), is_scheduled, row.desired > 0)
     });
     let of_services = match worst {
-        None => health("empty", Tone::Idle, "It has no services."),
+        None => health(HealthState::Empty, Tone::Idle, "It has no services."),
         Some((_, row)) if row.health.summary.is_empty() || row.health.tone == Tone::Idle => row.health.clone(),
         Some((_, row)) => Health { summary: format!("{}: {}", row.name, row.health.summary), ..row.health.clone() },
     };
     let of_services = of_stopped(view, members).filter(|_| of_services.tone <= Tone::Good).unwrap_or(of_services);
     let wanted = stack.filter(|_| git.is_some()).and_then(|stack| view.revision(stack.name, stack.spec.wanted));
     let by_hand = wanted.filter(|revision| matches!(revision.origin, Origin::Rollback { .. })).map(|_| {
-        health("rolled back", Tone::Good, "A user has rolled it back. That holds until a commit changes its files.")
+        health(
+            HealthState::RolledBack,
+            Tone::Good,
+            "A user has rolled it back. That holds until a commit changes its files.",
+        )
     });
     // The last of equally bad states wins.
     [Some(of_services), by_hand.filter(|_| members.iter().any(|(_, row)| row.running > 0)), build, branch, last_deploy]

@@ -5,7 +5,7 @@ pub mod entries;
 mod query;
 
 use skep_model::overview::Tone;
-use skep_model::timeline::TimelineEntry;
+use skep_model::timeline::{EntryKind, TimelineEntry};
 
 pub use self::crashes::{Crash, Crashes};
 pub use self::query::Query;
@@ -21,7 +21,7 @@ pub fn within_budget(mut entry: TimelineEntry, used: u64) -> TimelineEntry {
     /// Room for the largest entry, and for the one about the limit.
     const RESERVE: u64 = 256 << 10;
     let is_failure = entry.tone >= Tone::Warning;
-    if used > DAY_BYTES / 2 && entry.kind == "build" && !is_failure {
+    if used > DAY_BYTES / 2 && entry.kind == EntryKind::Build && !is_failure {
         entry.lines.clear();
     }
     let limit = if is_failure { DAY_BYTES - RESERVE } else { DAY_BYTES / 4 * 3 };
@@ -31,7 +31,7 @@ pub fn within_budget(mut entry: TimelineEntry, used: u64) -> TimelineEntry {
     TimelineEntry {
         id: "full".to_owned(),
         time: format!("{:.10}T23:59:59.999999999Z", entry.time),
-        kind: "host".to_owned(),
+        kind: EntryKind::Host,
         tone: Tone::Warning,
         text: "This day has reached the timeline's limit, so entries are missing.".to_owned(),
         ..TimelineEntry::default()

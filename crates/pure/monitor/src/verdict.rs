@@ -8,15 +8,13 @@ use skep_control::visits::Sites;
 use skep_model::Timestamp;
 use skep_model::automation::scale::Scale;
 use skep_model::certificate::Certificate;
-use skep_model::overview::{Health, Tone};
+use skep_model::overview::{Health, HealthState, Tone};
 use skep_model::service::Service;
 use skep_model::verdict::FaultSeverity;
 use skep_store::View;
 
 use crate::signals::{self, table::Subject};
 
-pub(crate) const NO_CERTIFICATE: &str = "no certificate";
-pub(crate) const FROZEN: &str = "frozen";
 /// Time after which a site without a running task is down.
 const SITE_GAP: Duration = Duration::from_secs(15);
 /// Time after which any other task that is starting counts as failing. A deploy has its own deadline.
@@ -29,7 +27,7 @@ pub(crate) fn of(
     census: Census,
     is_deploying: bool,
     now: Timestamp,
-) -> Option<(&'static str, Tone)> {
+) -> Option<(HealthState, Tone)> {
     if service.spec.mode.is_job() || view.is_scheduled(&service.spec) {
         return None;
     }
@@ -45,21 +43,23 @@ pub(crate) fn of(
         && !may_be_waking();
     let is_stuck = !is_deploying && waited >= start_allowance(&service.spec, LONGEST_START);
     match severity {
-        _ if crate::volumes::has_frozen_task(view, service) => Some((FROZEN, Tone::Bad)),
-        Some(FaultSeverity::Down) => Some(("down", Tone::Bad)),
-        _ if is_unserved => Some(("down", Tone::Bad)),
-        _ if is_stuck => Some(("failing", Tone::Bad)),
-        _ if live().any(|task| view.is_up(task) && task.status.check.is_some()) => Some(("unhealthy", Tone::Bad)),
-        Some(FaultSeverity::Degraded) => Some(("degraded", Tone::Warning)),
-        Some(FaultSeverity::Starting) => Some(("starting", Tone::Busy)),
-        None => skep_control::routing::takings::taker(view, service).map(|_| ("replaced", Tone::Good)),
+        _ if crate::volumes::has_frozen_task(view, service) => Some((HealthState::Frozen, Tone::Bad)),
+        Some(FaultSeverity::Down) => Some((HealthState::Down, Tone::Bad)),
+        _ if is_unserved => Some((HealthState::Down, Tone::Bad)),
+        _ if is_stuck => Some((HealthState::Failing, Tone::Bad)),
+        _ if live().any(|task| view.is_up(task) && task.status.check.is_some()) => {
+            Some((HealthState::Unhealthy, Tone::Bad))
+        }
+        Some(FaultSeverity::Degraded) => Some((HealthState::Degraded, Tone::Warning)),
+        Some(FaultSeverity::Starting) => Some((HealthState::Starting, Tone::Busy)),
+        None => skep_control::routing::takings::taker(view, service).map(|_| (HealthState::Replaced, Tone::Good)),
     }
 }
 
 /// Returns the state of a service that has an abnormal signal. The deepest is its reason.
 pub(crate) fn of_signals(view: &View, service: &Service) -> Option<Health> {
     let abnormal = signals::of(view, Subject::Service, &service.spec.name).find(|it| it.signal.needs_action())?;
-    Some(Health { state: "degraded".to_owned(), tone: Tone::Warning, summary: abnormal.report.says.clone() })
+    Some(Health { state: HealthState::Degraded, tone: Tone::Warning, summary: abnormal.report.says.clone() })
 }
 
 /// Returns what the owner should know of a site that runs; usually nothing.
@@ -84,7 +84,7 @@ pub(crate) fn of_certificates(view: &View, service: &Service) -> Option<Health> 
         })?
         .name;
     Some(Health {
-        state: NO_CERTIFICATE.to_owned(),
+        state: HealthState::NoCertificate,
         tone: Tone::Warning,
         summary: format!("Ordering a certificate for {name} failed."),
     })

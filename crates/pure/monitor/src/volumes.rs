@@ -17,7 +17,8 @@ use skep_control::volumes::{User, obstacle, preview_drain, users};
 use skep_model::backup::TargetSlot;
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{
-    BackupRow, CopyRow, DrainPreview, DrainedVolume, StandbyRow, StateRow, VolumeRow, VolumeUser,
+    BackupRow, CopyRow, CopyState, DrainPreview, DrainedVolume, StandbyRow, StateRow, VolumeRow, VolumeState,
+    VolumeUser,
 };
 use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service};
@@ -29,48 +30,6 @@ use skep_store::View;
 
 use crate::rows::{hostname, report, time};
 use crate::{backups, runs};
-
-/// The words of [`VolumeRow::state`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Ready,
-    Moving,
-    Preparing,
-    Unused,
-    Removed,
-    Forgotten,
-    EveryHost,
-    Ambiguous,
-    Unreachable,
-    Missing,
-    Lost,
-    Failed,
-}
-
-impl State {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Moving => "moving",
-            Self::Preparing => "preparing",
-            Self::Unused => "unused",
-            Self::Removed => "removed",
-            Self::Forgotten => "forgotten",
-            Self::EveryHost => "every-host",
-            Self::Ambiguous => "ambiguous",
-            Self::Unreachable => "unreachable",
-            Self::Missing => "missing",
-            Self::Lost => "lost",
-            Self::Failed => "failed",
-        }
-    }
-
-    fn is_failing(self) -> bool {
-        matches!(self, Self::Ambiguous | Self::Unreachable | Self::Missing | Self::Lost | Self::Failed)
-    }
-}
-
-const EMPTY_VOLUME: &str = "empty volume";
 
 /// Returns a row for each volume that the swarm has recorded, ordered by name.
 pub fn rows(view: &View, now: Timestamp) -> Vec<VolumeRow> {
@@ -97,11 +56,15 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
     let standby = standbys::row(view, volume, now);
     let (state, summary) = state(view, volume, &copies, &ways_out(volume.name, standby.as_ref(), backup.as_ref()));
     let replication = replication::row(view, volume, now);
-    let (state, summary) = match (volume.status.replication.pair.as_ref().zip(replication.as_ref()), state) {
-        (None, _) | (_, State::Forgotten) => (state, summary),
-        (Some((_, row)), State::Unreachable | State::Lost) => (state, row.summary.clone()),
-        (Some((pair, row)), _) if replication::is_stalled(view, pair) => (State::Unreachable, row.summary.clone()),
-        (_, State::Missing) => (State::Preparing, "Its home has its copy, which is not mounted now.".to_owned()),
+    let (state, summary) = match (volume.status.replication.pair.as_ref().zip(replication.as_ref()), &state) {
+        (None, _) | (_, VolumeState::Forgotten) => (state, summary),
+        (Some((_, row)), VolumeState::Unreachable | VolumeState::Lost) => (state, row.summary.clone()),
+        (Some((pair, row)), _) if replication::is_stalled(view, pair) => {
+            (VolumeState::Unreachable, row.summary.clone())
+        }
+        (_, VolumeState::Missing) => {
+            (VolumeState::Preparing, "Its home has its copy, which is not mounted now.".to_owned())
+        }
         (_, _) => (state, summary),
     };
     let is_retried = volume.status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some());
@@ -109,9 +72,9 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
     VolumeRow {
         name: volume.name.to_owned(),
         stack: stack.cloned().unwrap_or_default(),
-        state: state.as_str().to_owned(),
-        summary,
         failing: state.is_failing() || is_retried,
+        state,
+        summary,
         home: home.map(|home| hostname(view, home)).unwrap_or_default(),
         home_id: home.map(NodeId::to_string).unwrap_or_default(),
         bytes: at_home.and_then(|local| local.bytes),
@@ -134,12 +97,12 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
 }
 
 fn state_row(EarlierState { id, kind, moment, place, bytes, .. }: EarlierState) -> StateRow {
-    StateRow { id, kind: kind.noun().to_owned(), moment: time(Some(moment)), place, bytes }
+    StateRow { id, kind: kind.into(), moment: time(Some(moment)), place, bytes }
 }
 
 /// Whether the volume's data was given up or removed.
 pub(crate) fn is_forgotten(row: &VolumeRow) -> bool {
-    row.state == State::Forgotten.as_str()
+    row.state == VolumeState::Forgotten
 }
 
 /// Lists the ways to go on without the home's data, as the end of a sentence.
@@ -154,10 +117,10 @@ fn ways_out(name: &str, standby: Option<&StandbyRow>, backup: Option<&BackupRow>
     format!("{ways}or start empty with `skep volume forget {name}`")
 }
 
-fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow], ways_out: &str) -> (State, String) {
+fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow], ways_out: &str) -> (VolumeState, String) {
     let name = volume.name;
     let promote = format!("`skep volume promote {name} NODE`");
-    let candidates = copies.iter().filter(|copy| copy.key.is_empty() && copy.state != EMPTY_VOLUME);
+    let candidates = copies.iter().filter(|copy| copy.key.is_empty() && copy.state != CopyState::EmptyVolume);
     let is_kept = copies.iter().any(CopyRow::is_set_aside);
     let way_back = format!(
         "`skep volume undo {name}` brings it back, and `skep volume purge {name}` frees its room. Otherwise the next \
@@ -166,19 +129,21 @@ fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow], ways_out:
     match &volume.status.home {
         Home::Node { node, epoch, origin } => state_at_home(view, volume, node, *epoch, origin.as_ref(), ways_out),
         Home::Unused if candidates.count() > 1 => (
-            State::Ambiguous,
+            VolumeState::Ambiguous,
             format!("Several nodes have a volume of this name. Choose the one with the data: {promote}."),
         ),
-        Home::Unused if is_kept => (State::Removed, format!("Its data is set aside. {way_back}")),
+        Home::Unused if is_kept => (VolumeState::Removed, format!("Its data is set aside. {way_back}")),
         Home::Forgotten if is_kept => {
-            (State::Forgotten, format!("Its data was given up, and is set aside. {way_back}"))
+            (VolumeState::Forgotten, format!("Its data was given up, and is set aside. {way_back}"))
         }
-        Home::Unused => (State::Unused, "It has no home yet. The node of its first task becomes its home.".to_owned()),
+        Home::Unused => {
+            (VolumeState::Unused, "It has no home yet. The node of its first task becomes its home.".to_owned())
+        }
         Home::Forgotten => {
-            (State::Forgotten, "Its data was given up. The next task starts with an empty volume.".to_owned())
+            (VolumeState::Forgotten, "Its data was given up. The next task starts with an empty volume.".to_owned())
         }
         Home::EveryHost => (
-            State::EveryHost,
+            VolumeState::EveryHost,
             format!(
                 "Its tasks were running on several nodes when the swarm first saw it, so each node keeps its own copy. \
                  {promote} makes one of them the data."
@@ -194,33 +159,35 @@ fn state_at_home(
     epoch: u64,
     origin: Option<&Origin>,
     ways_out: &str,
-) -> (State, String) {
+) -> (VolumeState, String) {
     let (name, host) = (volume.name, hostname(view, home));
     let Some(node) = view.node(home) else {
-        return (State::Lost, format!("Its home was removed from the swarm. Join that host again, {ways_out}."));
+        return (VolumeState::Lost, format!("Its home was removed from the swarm. Join that host again, {ways_out}."));
     };
     if node.status.state == NodeState::Down {
-        return (State::Unreachable, format!("Its home, {host}, is down. Bring it back, {ways_out}."));
+        return (VolumeState::Unreachable, format!("Its home, {host}, is down. Bring it back, {ways_out}."));
     }
     let Some(report) = report(view, home) else {
         let summary = format!("Its home is {host}, which has not reported on it. skep 0.1.0 cannot, nor move it.");
-        return (State::Ready, summary);
+        return (VolumeState::Ready, summary);
     };
     let marker = volume.spec.marker(epoch);
     let has_data = report.has(name, &marker);
     let target = volume.status.moving.as_ref().map(|moving| &moving.to).or(volume.spec.move_to.as_ref());
     match (report.problems.get(name), target) {
         (_, None) if !has_data && report.removed.contains(&marker) => {
-            (State::Forgotten, format!("It was removed on {host}. The next task starts with an empty volume."))
+            (VolumeState::Forgotten, format!("It was removed on {host}. The next task starts with an empty volume."))
         }
         _ if !has_data && origin.is_none() => (
-            State::Missing,
+            VolumeState::Missing,
             format!("Its home, {host}, no longer has its data. Mount or restore its folder there, {ways_out}."),
         ),
-        (Some(problem), _) => (State::Failed, format!("Its home, {host}, reports: {}.", problem.trim_end_matches('.'))),
-        (None, _) if !has_data => (State::Preparing, format!("Its home, {host}, has not confirmed it yet.")),
-        (None, Some(to)) => (State::Moving, format!("It is being moved from {host} to {}.", hostname(view, to))),
-        (None, None) => (State::Ready, format!("Its data is on {host}.")),
+        (Some(problem), _) => {
+            (VolumeState::Failed, format!("Its home, {host}, reports: {}.", problem.trim_end_matches('.')))
+        }
+        (None, _) if !has_data => (VolumeState::Preparing, format!("Its home, {host}, has not confirmed it yet.")),
+        (None, Some(to)) => (VolumeState::Moving, format!("It is being moved from {host} to {}.", hostname(view, to))),
+        (None, None) => (VolumeState::Ready, format!("Its data is on {host}.")),
     }
 }
 
@@ -247,7 +214,7 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
             let is_data = matches!(&volume.status.home, Home::Node { node: home, epoch, origin }
                 if *home == node.id && (origin.is_some() || report.has(name, &volume.spec.marker(*epoch))));
             if !is_data {
-                let state = if local.is_empty { EMPTY_VOLUME } else { "volume" }.to_owned();
+                let state = if local.is_empty { CopyState::EmptyVolume } else { CopyState::Volume };
                 found.entry(name).or_default().push(CopyRow { state, bytes: local.bytes, ..here() });
             }
         }
@@ -258,7 +225,7 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
             if !is_of_pair && note.set_aside_at.is_none() && note.content == CopyContent::Data {
                 let is_superseded = volume.status.replication.superseded.contains(key);
                 found.entry(&note.name).or_default().push(CopyRow {
-                    state: if is_superseded { "outdated block copy" } else { "block copy" }.to_owned(),
+                    state: if is_superseded { CopyState::OutdatedBlockCopy } else { CopyState::BlockCopy },
                     bytes: Some(note.bytes),
                     ..here()
                 });
@@ -271,9 +238,9 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
             found.entry(&copy.name).or_default().push(CopyRow {
                 key: key.clone(),
                 state: match report.problems.get(&copy.name) {
-                    _ if !is_due => CopyRow::SET_ASIDE.to_owned(),
-                    Some(problem) => format!("not removed: {problem}"),
-                    None => "being removed".to_owned(),
+                    _ if !is_due => CopyState::SetAside,
+                    Some(problem) => CopyState::Other(format!("not removed: {problem}")),
+                    None => CopyState::BeingRemoved,
                 },
                 bytes: copy.bytes,
                 set_aside_at: copy.since.to_string(),
@@ -329,7 +296,7 @@ fn add_waiting_tasks(view: &View, rows: &mut BTreeMap<String, VolumeRow>) {
     for service in view.services().filter(|service| mounts::may_have_homes(&service.spec, &service.spec.task)) {
         for (task, reason) in waiting_tasks(view, service) {
             let names = Vec::from_iter(mounts::of_task(service, task).into_iter().map(|mount| mount.name));
-            let is_ready = |row: &VolumeRow| row.state == State::Ready.as_str();
+            let is_ready = |row: &VolumeRow| row.state == VolumeState::Ready;
             let are_all_ready = names.iter().filter_map(|name| rows.get(name)).all(is_ready);
             for name in &names {
                 let Some(row) = rows.get_mut(name).filter(|row| are_all_ready || !is_ready(row)) else { continue };

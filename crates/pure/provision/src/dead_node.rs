@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::overview::VolumeRow;
+use skep_model::overview::{VolumeRow, VolumeState};
 
 /// Returns a line for each volume whose data was on the node, with the command that brings it back or gives it up.
 pub fn volume_steps(volumes: &[VolumeRow], node_id: &str) -> Vec<String> {
-    let lost = volumes.iter().filter(|volume| volume.home_id == node_id && volume.state != "forgotten");
+    let lost = volumes.iter().filter(|volume| volume.home_id == node_id && volume.state != VolumeState::Forgotten);
     lost.map(|volume| {
         let name = &volume.name;
         let standby = volume.standby.as_ref().filter(|standby| standby.usable);

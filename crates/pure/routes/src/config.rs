@@ -33,6 +33,14 @@ pub struct Problem {
     /// Name of the swarm service that has the label; empty for a setting.
     pub owner: String,
     pub text: String,
+    pub kind: ProblemKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    /// A definition names a service, middleware, entry point or setting that does not exist, and that may come later.
+    MissingReference,
+    Other,
 }
 
 pub struct EntryPoint {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_compose::{Entry, FileError, Files, Node, Problem, Project, Tracking, path};
+use skep_compose::{Entry, FileError, Files, Node, Problem, ProblemKind, Project, Tracking, path};
 use skep_model::extras::volumes::SLOT_SUFFIX;
 use skep_model::stack::Source;
 use skep_model::stack::previews::PreviewIdentity;
@@ -115,7 +115,7 @@ pub fn shared_values(preview: &Source, production: &Source) -> Option<String> {
 
 /// Says where a preview's variables come from, if one is missing.
 pub(crate) fn advise(mut problem: Problem, bundle: &Bundle) -> Problem {
-    let is_missing = problem.message.contains("required variable") || problem.message.contains("is not set");
+    let is_missing = problem.kind == ProblemKind::UnsetVariable;
     if let Some(preview) = bundle.preview.as_ref().filter(|_| is_missing) {
         problem.message = format!(
             "{}. A preview reads no .env: use `skep env set --preview {}`, or `--preview all` for new ones",

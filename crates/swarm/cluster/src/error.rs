@@ -51,6 +51,9 @@ pub enum NodeError {
     /// A deploy needs an image that is not there. It may yet be pushed.
     #[error("{0}")]
     MissingImage(String),
+    /// The backup target has backups that the given recovery key does not open.
+    #[error("{0}")]
+    WrongRecoveryKey(String),
     #[error("{}", RpcCode::Unknown.text("update out of sequence"))]
     OutOfSequence,
     /// `service web not found`, `node x not found`, …
@@ -103,6 +106,7 @@ impl NodeError {
             | Self::Invalid(_)
             | Self::BadRequest(_)
             | Self::MissingImage(_)
+            | Self::WrongRecoveryKey(_)
             | Self::Ambiguous { .. } => ErrorKind::Invalid,
             // moby answers 500 for "update out of sequence"; clients match the text.
             Self::OutOfSequence | Self::Internal(_) | Self::File { .. } | Self::Certificate(_) => ErrorKind::Internal,

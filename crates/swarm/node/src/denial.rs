@@ -12,6 +12,7 @@ pub fn node_error(denied: Denied) -> NodeError {
         Denied::Invalid(text) => NodeError::Invalid(text),
         Denied::MissingImage(text) => NodeError::MissingImage(text),
         Denied::BadRequest(text) => NodeError::BadRequest(text),
+        Denied::WrongRecoveryKey(text) => NodeError::WrongRecoveryKey(text),
         Denied::Busy(text) => NodeError::Busy(text),
         Denied::Rpc { code, text, kind } => NodeError::Refused { code, text, kind },
         Denied::Store(refused) => NodeError::Store(refused),

@@ -313,7 +313,7 @@ fn a_rollback_ends_the_broken_version_and_the_next_deploy_settles_it() {
         let state_at_rest = |swarm: &mut Swarm| {
             swarm.rest();
             let overview = listing(swarm.view(), None, &Metrics::default(), Listed::Nothing, swarm.now);
-            String::from_iter(each(&overview.services).map(|(_, row)| row.health.state.clone()))
+            String::from_iter(each(&overview.services).map(|(_, row)| row.health.state.to_string()))
         };
         let mut swarm = Swarm::new(2);
         swarm.deploy(&compose(image));

@@ -64,7 +64,7 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
     assert_eq!(website.deploy(&only(site(json!({"WORD": "new"})))), Outcome::Deployed);
     assert_ne!(website.serving("web"), old);
     assert_no_visitor_got_an_error(&website);
-    assert_eq!(website.health().state, "running");
+    assert_eq!(website.health().state.as_str(), "running");
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn a_first_deploy_waits_for_a_published_port_and_one_that_never_opens_delays_onl
     };
     let mut website = Website::new();
     assert!((40..50).contains(&seconds_of_deploy(&mut website, published("40", "first"))));
-    assert_eq!(website.health().state, "running");
+    assert_eq!(website.health().state.as_str(), "running");
 
     let mut website = Website::new();
     assert!((90..100).contains(&seconds_of_deploy(&mut website, published(NEVER, "first"))));
@@ -292,7 +292,7 @@ fn a_deploy_waits_until_a_backend_listens_on_its_earlier_ports_or_on_a_new_one()
     ] {
         let taken = seconds_of_deploy(&mut website, server(environment.clone()));
         assert!(seconds.contains(&taken), "{environment} has taken {taken} s");
-        assert_eq!(website.health().state, "running");
+        assert_eq!(website.health().state.as_str(), "running");
     }
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use skep_api::backup::{RecoveryPlan, RestoreSwarmRequest};
-use skep_model::overview::RecoveryRow;
+use skep_model::overview::{JobRowState, RecoveryRow};
 use skep_model::text::plain;
 
 use crate::api::Api;
@@ -88,7 +88,7 @@ async fn follow(api: &Api, patience: Duration) -> anyhow::Result<RecoveryRow> {
         {
             return Ok(row);
         }
-        let jobs = row.jobs.iter().filter(|job| job.state != "done").map(runs::step);
+        let jobs = row.jobs.iter().filter(|job| job.state != JobRowState::Done).map(runs::step);
         let services = row.starting.iter().map(|text| Step {
             phase: text.split(' ').next().unwrap_or_default().to_owned(),
             text: text.clone(),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use skep_api::RefusalKind;
 use skep_api::account::NewAccount;
 use skep_api::backup::{SetTargetRequest, TargetSet};
 use skep_model::access::{Role, check_name, check_password};
@@ -17,7 +18,7 @@ use skep_provision::setup::alert_setting;
 use super::fleet::say;
 use super::host::Host;
 use crate::accounts::{ACCOUNTS, read_password};
-use crate::api::Api;
+use crate::api::{Api, is_refusal};
 use crate::backup_target::TARGET;
 use crate::consent::question;
 use crate::credentials::{Credentials, read_recovery_key, read_secret};
@@ -234,7 +235,7 @@ impl Extras<'_> {
             read_recovery_key(file)?.printable().expose().clone_into(&mut request.recovery_key);
         }
         match api.call_patiently::<TargetSet>("PUT", TARGET, &request).await {
-            Err(error) if *file == own && error.to_string().contains("wrong recovery key") => {
+            Err(error) if *file == own && is_refusal(&error, RefusalKind::WrongRecoveryKey) => {
                 if is_fresh {
                     std::fs::remove_file(&own)?;
                 }

@@ -143,7 +143,7 @@ fn task_rows(detail: &StackDetail, mut tasks: Vec<Task>, nodes: &[Node], all: bo
     tasks.sort_by_key(|task| (task.slot, has_ended(task) || is_lost(task), std::cmp::Reverse(task.created_at.0)));
     let mut rows = Vec::new();
     for member in &detail.services {
-        let is_global = member.service.mode.starts_with("global");
+        let is_global = member.service.mode.is_global();
         let mut slots = BTreeSet::new();
         for task in tasks.iter().filter(|task| task.service_id == member.id) {
             let slot = if is_global { hostname(task).to_owned() } else { task.slot.to_string() };

@@ -57,7 +57,7 @@ pub(super) async fn containers(
     tasks.retain(|task| task.service_id == member.id && !has_ended(task) && !member.lost_tasks.contains(&task.id));
     tasks.retain(|task| matches!(&*task.desired_state, "running" | "complete"));
     tasks.sort_by_key(|task| (task.status.state != "running", task.slot, task.node_id.clone()));
-    let is_global = member.service.mode.starts_with("global");
+    let is_global = member.service.mode.is_global();
     let chosen = tasks
         .iter()
         .zip(1..)

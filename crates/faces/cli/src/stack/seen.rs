@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow};
+use skep_model::overview::{DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, ProgressRow};
 
 use super::display::Row;
 use super::words;
@@ -49,20 +49,20 @@ impl Seen {
         let mut known = BTreeMap::from_iter(self.services.drain(..).map(|old| (old.progress.name.clone(), old)));
         for progress in progress.services {
             match known.remove(&progress.name) {
-                None if progress.step == "done" => {}
+                None if progress.step == DeployStep::Done => {}
                 Some(old) if state(&old.progress) == state(&progress) => {
                     self.services.push(Service { progress, ..old })
                 }
                 _ => self.services.push(Service { progress, since: now, due: now }),
             }
         }
-        if progress.phase == "backing-up" {
+        if progress.phase == DeployPhase::BackingUp {
             self.backup.get_or_insert((now, None));
         } else if let Some((_, ended)) = &mut self.backup {
             ended.get_or_insert(now);
         }
         // Most revisions pass these phases in a moment.
-        let is_brief = matches!(progress.phase.as_str(), "waiting" | "fetching" | "routing");
+        let is_brief = matches!(progress.phase, DeployPhase::Waiting | DeployPhase::Fetching | DeployPhase::Routing);
         if self.summary != progress.summary {
             self.summary_due = now + if is_brief { BRIEF_SECONDS } else { 0.0 };
         }
@@ -80,7 +80,7 @@ impl Seen {
     /// The names of the services whose tasks the deploy waits for.
     pub(super) fn starting(&self) -> Vec<String> {
         let rows = self.services.iter().map(|service| &service.progress);
-        rows.filter(|row| row.step == "starting").map(|row| row.name.clone()).collect()
+        rows.filter(|row| row.step == DeployStep::Starting).map(|row| row.name.clone()).collect()
     }
 
     pub(super) fn rows(&self, now: f64) -> Vec<Row> {
@@ -103,11 +103,11 @@ impl Seen {
             let progress = &service.progress;
             let is_stalled = now - service.since >= STALL_SECONDS;
             // The plan has shown the order.
-            if progress.step != "waiting" {
+            if progress.step != DeployStep::Waiting {
                 lines.push(format!("{}: {}", progress.name, text(progress, is_stalled)));
             }
-            service.due = match progress.step.as_str() {
-                "starting" => now + if is_stalled { REMINDER_SECONDS } else { STALL_SECONDS },
+            service.due = match progress.step {
+                DeployStep::Starting => now + if is_stalled { REMINDER_SECONDS } else { STALL_SECONDS },
                 _ => f64::INFINITY,
             };
         }
@@ -118,16 +118,18 @@ impl Seen {
 /// Describes a service without the reason for its state, which has times that change with every message.
 fn state(service: &ProgressRow) -> String {
     let ready = format!("{} of {} ready", service.ready, service.wanted);
-    match service.step.as_str() {
-        "waiting" | "monitored" | "done" if !service.detail.is_empty() => service.detail.clone(),
-        "starting" => format!("starting, {ready}"),
-        "monitored" => format!("{ready}, in the monitor period"),
-        step => step.to_owned(),
+    match &service.step {
+        DeployStep::Waiting | DeployStep::Monitored | DeployStep::Done if !service.detail.is_empty() => {
+            service.detail.clone()
+        }
+        DeployStep::Starting => format!("starting, {ready}"),
+        DeployStep::Monitored => format!("{ready}, in the monitor period"),
+        step => step.to_string(),
     }
 }
 
 fn text(service: &ProgressRow, with_reason: bool) -> String {
-    match with_reason && service.step == "starting" && !service.detail.is_empty() {
+    match with_reason && service.step == DeployStep::Starting && !service.detail.is_empty() {
         true => format!("{}: {}", state(service), service.detail),
         false => state(service),
     }

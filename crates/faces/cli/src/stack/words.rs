@@ -178,7 +178,7 @@ pub(crate) fn detail(detail: &StackDetail) -> Vec<Line> {
         let service = &member.service;
         let title = format!("{}: {}", service.name, service.health.state);
         let tasks = format!(", {} of {} running", service.running, count(service.desired as usize, "task"));
-        let is_job = service.mode.contains("job");
+        let is_job = service.mode.is_job();
         lines.extend([Line::default(), Line::new(service.health.tone, &title, if is_job { "" } else { &tasks })]);
         let gates = member.gates.iter().map(|gate| format!("{} ({})", gate.service, gate.condition));
         let mounts = member.mounts.iter().map(|mount| {

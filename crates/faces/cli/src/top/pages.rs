@@ -217,8 +217,18 @@ fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
         let replicas = format!("{}/{}", it.running, it.desired);
         let (cpu, memory) = (percent(usage.cpu, 1.0), bytes(usage.memory));
         let [requests, errors, _latency] = traffic::cells(swarm, id);
-        let cells =
-            [&*it.name, &replicas, &it.health.state, &requests, &errors, &cpu, &memory, &it.mode, &it.image, &it.ports];
+        let cells = [
+            &*it.name,
+            &replicas,
+            it.health.state.as_str(),
+            &requests,
+            &errors,
+            &cpu,
+            &memory,
+            it.mode.as_str(),
+            &it.image,
+            &it.ports,
+        ];
         Row { usage, is_unwell: it.failing || it.health.tone >= Tone::Warning, ..Row::new(Kind::Service, id, &cells) }
     });
     rows.collect()
@@ -228,7 +238,7 @@ fn automation(swarm: &Overview) -> Vec<Row> {
     let automated = each(&swarm.services).filter(|(_, service)| !service.automation.is_empty());
     let rows = automated.map(|(id, service)| {
         let all = |part: fn(&AutomationRow) -> &str| Vec::from_iter(service.automation.iter().map(part)).join("; ");
-        let cells = [&*service.name, &all(|row| &row.feature), &all(|row| &row.state), &all(|row| &row.rule)];
+        let cells = [&*service.name, &all(|row| row.feature.as_str()), &all(|row| &row.state), &all(|row| &row.rule)];
         let is_unwell = service.automation.iter().any(|row| !row.problem.is_empty());
         Row { is_unwell, ..Row::new(Kind::Service, id, &cells) }
     });
@@ -240,7 +250,7 @@ fn task_state(task: &TaskRow) -> String {
     let all = task.containers.len();
     let well = task.containers.iter().filter(|container| container.tone == Tone::Good).count();
     match task.containers.iter().map(|container| u64::from(container.restarts)).sum() {
-        _ if all == 0 => task.state.clone(),
+        _ if all == 0 => task.state.to_string(),
         0_u64 => format!("{} {well}/{all}", task.state),
         1 => format!("{} {well}/{all}, 1 restart", task.state),
         restarts => format!("{} {well}/{all}, {restarts} restarts", task.state),
@@ -274,7 +284,8 @@ fn nodes(swarm: &Overview) -> Vec<Row> {
         let memory = percent(usage.memory, size);
         let disk = percent(usage.disk, it.disk as f64);
         let reserved = [percent(it.reserved_cpus, it.cpus), percent(it.reserved_memory as f64, size)].join(" / ");
-        let cells = [&it.name, &it.state, &it.availability, role, &tasks, &cpu, &memory, &disk, &reserved];
+        let cells =
+            [&*it.name, it.state.as_str(), it.availability.as_str(), role, &tasks, &cpu, &memory, &disk, &reserved];
         Row { usage, is_unwell: !it.problem.is_empty(), ..Row::new(Kind::Node, id, &cells) }
     });
     rows.collect()
@@ -328,7 +339,7 @@ fn stacks(swarm: &Overview) -> Vec<Row> {
         let revision = if stack.revision == 0 { "-".to_owned() } else { stack.revision.to_string() };
         let cells = [
             name.as_str(),
-            &stack.health.state,
+            stack.health.state.as_str(),
             &revision,
             &stack.services.to_string(),
             &format!("{}/{}", stack.running, stack.desired),

@@ -3,7 +3,7 @@
 
 use crossterm::style::{StyledContent, Stylize};
 use skep_model::automation::Feature;
-use skep_model::overview::{Tone, each};
+use skep_model::overview::{NodeRowState, TaskRowState, Tone, each};
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -88,8 +88,9 @@ fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
     if !is_connected {
         return format!(" DISCONNECTED, trying again   {host}");
     }
-    let ready = each(&swarm.nodes).filter(|(_, it)| it.state == "ready").count();
-    let running = each(&swarm.tasks).filter(|(_, it)| it.state == "running").count() + swarm.unlisted_running;
+    let ready = each(&swarm.nodes).filter(|(_, it)| it.state == NodeRowState::Ready).count();
+    let running =
+        each(&swarm.tasks).filter(|(_, it)| it.state == TaskRowState::Running).count() + swarm.unlisted_running;
     let (nodes, tasks, alerts) = (swarm.nodes.len(), swarm.tasks.len() + swarm.unlisted_tasks, swarm.alerts.len());
     format!(" nodes {ready}/{nodes}   tasks {running}/{tasks}   alerts {alerts}   {host}")
 }

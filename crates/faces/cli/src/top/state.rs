@@ -252,7 +252,7 @@ impl State {
     /// Whether the selected service has this feature of automation.
     pub(super) fn selection_has(&self, feature: Feature) -> bool {
         let service = self.swarm.services.get(&self.place.selected.id).and_then(Option::as_ref);
-        service.is_some_and(|service| service.automation.iter().any(|row| row.feature == feature.as_str()))
+        service.is_some_and(|service| service.automation.iter().any(|row| row.feature == feature.into()))
     }
 
     fn decline(&mut self, reason: &str) -> Option<Effect> {

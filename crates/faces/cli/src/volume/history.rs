@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_api::backup::SnapshotList;
-use skep_model::overview::{SnapshotRow, StateRow, VolumeRow};
+use skep_model::overview::{EarlierStateKind, SnapshotRow, StateRow, VolumeRow};
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
 
@@ -12,7 +12,6 @@ use crate::api::{Api, snapshots_path};
 use crate::format::List;
 use crate::time::relative;
 
-pub(super) const SNAPSHOT: &str = "snapshot";
 pub(super) const SECOND_TARGET: &str = "the second target";
 
 /// Returns the states that the swarm knows with all snapshots of both targets, the newest first. A target that cannot
@@ -34,7 +33,7 @@ pub(super) async fn all_states(api: &Api, volume: VolumeRow) -> Vec<StateRow> {
             earlier_states.retain(|known| known.id != id);
             let remarks = remarks(&name, &snapshot).join(", ");
             let place = if remarks.is_empty() { place.to_owned() } else { format!("{place} ({remarks})") };
-            let (kind, bytes) = (SNAPSHOT.to_owned(), Some(snapshot.bytes));
+            let (kind, bytes) = (EarlierStateKind::Snapshot, Some(snapshot.bytes));
             earlier_states.push(StateRow { id, kind, moment: snapshot.moment, place, bytes });
         }
     }

@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn polling_outlasts_an_election_and_a_restart_but_not_a_refusal() {
-        let refused = |status| anyhow::Error::from(skep_client::Error::Refused { status, message: String::new() });
+        let refused =
+            |status| anyhow::Error::from(skep_client::Error::Refused { status, message: String::new(), kind: None });
         assert!(is_temporary(&refused(StatusCode::SERVICE_UNAVAILABLE)));
         assert!(is_temporary(&skep_client::Error::Connect { host: String::new(), source: "refused".into() }.into()));
         assert!(!is_temporary(&refused(StatusCode::UNAUTHORIZED)));

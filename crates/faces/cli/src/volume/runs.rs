@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail};
 use skep_model::backup::SWARM_STATE;
-use skep_model::overview::{JobRow, RunRow};
+use skep_model::overview::{JobRow, JobRowState, RunRow, RunRowState};
 use skep_model::text::plain;
 
 use super::progress::{Display, Poller, Step};
@@ -20,7 +20,7 @@ pub(crate) async fn follow(api: &Api, id: &str, quiet: bool) -> anyhow::Result<R
         if !run.ended_at.is_empty() {
             return Ok(run);
         }
-        let unfinished = run.jobs.iter().filter(|job| !matches!(job.state.as_str(), "done" | "failed"));
+        let unfinished = run.jobs.iter().filter(|job| !matches!(job.state, JobRowState::Done | JobRowState::Failed));
         display.show(&Vec::from_iter(unfinished.map(step)));
     }
 }
@@ -40,19 +40,19 @@ pub(crate) fn step(job: &JobRow) -> Step {
 
 /// Returns a line for each volume that has succeeded. The swarm's state, which comes along, is last.
 pub(crate) fn results(run: &RunRow) -> Vec<String> {
-    let mut done = Vec::from_iter(run.jobs.iter().filter(|job| job.state == "done"));
+    let mut done = Vec::from_iter(run.jobs.iter().filter(|job| job.state == JobRowState::Done));
     done.sort_by_key(|job| job.volume == SWARM_STATE);
     done.into_iter().map(|job| plain(&step(job).text)).collect()
 }
 
 /// Fails unless every volume has succeeded.
 pub(crate) fn check(run: &RunRow) -> anyhow::Result<()> {
-    let failed = run.jobs.iter().filter(|job| job.state == "failed");
+    let failed = run.jobs.iter().filter(|job| job.state == JobRowState::Failed);
     let reasons = failed.map(|job| plain(&format!("the {} of {} failed: {}", run.kind, subject(job), job.error)));
     let reasons = Vec::from_iter(reasons);
-    match run.state.as_str() {
-        "done" => Ok(()),
-        "cancelled" => bail!("the {} was cancelled", run.kind),
+    match &run.state {
+        RunRowState::Done => Ok(()),
+        RunRowState::Cancelled => bail!("the {} was cancelled", run.kind),
         state if reasons.is_empty() => bail!("the {} has ended in the state {state}", run.kind),
         _ => bail!(reasons.join("\n")),
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use skep_api::backup::RestoreRequest;
-use skep_model::overview::VolumeRow;
+use skep_model::overview::{EarlierStateKind, VolumeRow, VolumeState};
 use skep_model::text::plain;
 
 use super::backups::{self, Waiting};
@@ -47,8 +47,8 @@ pub(super) async fn run(api: &Api, UndoArgs { volume, state, copy, dry_run, cons
         None => history::all_states(api, row).await.into_iter().find(|state| id.starts_with(&state.id)),
     };
     let state = found.with_context(|| format!("{volume} has no state {id}: see `skep volume history {volume}`"))?;
-    match state.kind.as_str() {
-        history::SNAPSHOT => {
+    match state.kind {
+        EarlierStateKind::Snapshot => {
             let second = state.place.starts_with(history::SECOND_TARGET);
             let request = RestoreRequest { volume, snapshot: id, second, dry_run: true, ..RestoreRequest::default() };
             if dry_run {
@@ -57,7 +57,7 @@ pub(super) async fn run(api: &Api, UndoArgs { volume, state, copy, dry_run, cons
             backups::restore_as_asked(api, RestoreRequest { dry_run: !consent.force, ..request }, &Waiting::default())
                 .await
         }
-        "standby" => {
+        EarlierStateKind::Standby => {
             let promotion = Sacrifice::Promote { node: state.place, copy: None };
             if dry_run {
                 return promotion.submit(api, &volume, true).await.map(|sentences| consent::explain(&sentences));
@@ -76,9 +76,9 @@ async fn bring_copy_back(api: &Api, name: &str, copy: Option<String>, dry_run: b
     let mut poller = Poller::new(api, path(name));
     loop {
         let volume: VolumeRow = poller.next().await.context("cannot follow the undo: see `skep volume inspect`")?;
-        match volume.state.as_str() {
-            "preparing" => {}
-            "ready" | "moving" => break,
+        match volume.state {
+            VolumeState::Preparing => {}
+            VolumeState::Ready | VolumeState::Moving => break,
             _ => bail!(plain(&format!("the data of {name} is not back yet, and the undo goes on. {}", volume.summary))),
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 use skep_api::container::human_duration;
 use skep_model::overview::{
-    BackupRow, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, ReplicationRow, SnapshotRow, StandbyRow,
-    TargetRow, VolumeRow,
+    BackupRow, BlockCopyState, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, ReplicationRow, SnapshotRow,
+    StandbyRow, TargetRow, VolumeRow,
 };
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
@@ -48,7 +48,7 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             name: &volume.name,
             stack: &volume.stack,
             home: &volume.home,
-            state: &volume.state,
+            state: volume.state.as_str(),
             size: size(volume.bytes),
             bytes: volume.bytes,
             used_by: Vec::from_iter(volume.users.iter().map(|user| user.name.as_str())).join(", "),
@@ -94,10 +94,12 @@ fn copies_cell(volume: &VolumeRow) -> String {
 fn replication_cell(row: &ReplicationRow) -> String {
     let copies = Vec::from_iter(row.copies.iter().map(|copy| match copy.percent {
         Some(percent) => format!("{} ({percent}%)", copy.node),
-        None if copy.state == "up-to-date" || copy.state == row.state => copy.node.clone(),
+        None if copy.state == BlockCopyState::UpToDate || copy.state.as_str() == row.state.as_str() => {
+            copy.node.clone()
+        }
         None => format!("{} ({})", copy.node, copy.state),
     }));
-    let state = if row.failing { format!("{}, at risk", row.state) } else { row.state.clone() };
+    let state = if row.failing { format!("{}, at risk", row.state) } else { row.state.to_string() };
     if copies.is_empty() { state } else { format!("{state}: {}", copies.join(", ")) }
 }
 
@@ -312,7 +314,7 @@ fn describe_failure(reason: &str, at: &str, attempts: u32, retry_at: &str) -> St
 }
 
 fn describe_copy(copy: &CopyRow) -> String {
-    let mut parts = vec![copy.state.clone()];
+    let mut parts = vec![copy.state.to_string()];
     if !copy.key.is_empty() {
         parts[0] = format!("{} (since {})", copy.state, relative(&copy.set_aside_at));
         parts.push(format!("key {}", copy.key));

@@ -30,7 +30,7 @@ pub(super) fn with_warnings(mut response: Response, warnings: &[String]) -> Resp
 }
 
 pub(super) fn status_of(error: impl Into<ApiError>) -> Status {
-    let ApiError { status, message } = error.into();
+    let ApiError { status, message, .. } = error.into();
     let reason = match status {
         StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED => "BadRequest",
         StatusCode::UNAUTHORIZED => "Unauthorized",

@@ -79,7 +79,7 @@ impl Page {
             let [name, stack] = labels(service);
             for row in features(view, service) {
                 let has_problem = u8::from(!row.problem.is_empty());
-                self.sample("skep_automation_problem", &[name, stack, ("feature", &row.feature)], has_problem);
+                self.sample("skep_automation_problem", &[name, stack, ("feature", row.feature.as_str())], has_problem);
             }
         }
         for (name, read) in READINGS {

@@ -23,7 +23,7 @@ impl Page {
         self.declare("skep_service_state", "gauge");
         for (service, row) in skep_monitor::overview::service_rows(&view, skep_os::clock::now()) {
             let [name, stack] = labels(service);
-            self.sample("skep_service_state", &[name, stack, ("state", &row.health.state)], 1);
+            self.sample("skep_service_state", &[name, stack, ("state", row.health.state.as_str())], 1);
         }
         self.declare("skep_signal", "gauge");
         for abnormal in skep_monitor::signals::abnormal(&view.only()) {

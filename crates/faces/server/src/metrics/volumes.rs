@@ -44,8 +44,12 @@ impl Page {
         let volumes = skep_monitor::volumes::rows(view, now());
         self.declare("skep_volume_info", "gauge");
         for volume in &volumes {
-            let labels =
-                [("volume", &*volume.name), ("stack", &volume.stack), ("home", &volume.home), ("state", &volume.state)];
+            let labels = [
+                ("volume", &*volume.name),
+                ("stack", &volume.stack),
+                ("home", &volume.home),
+                ("state", volume.state.as_str()),
+            ];
             self.sample("skep_volume_info", &labels, 1);
         }
         self.readings(&READINGS, &Vec::from_iter(volumes.iter().map(|volume| (volume.name.as_str(), volume))));
@@ -57,7 +61,7 @@ impl Page {
         for row in skep_monitor::protection::status(view, now()).data {
             self.sample(
                 "skep_data_info",
-                &[("name", &*row.name), ("kind", &row.kind), ("protection", &row.protection)],
+                &[("name", &*row.name), ("kind", row.kind.as_str()), ("protection", row.protection.as_str())],
                 1,
             );
         }

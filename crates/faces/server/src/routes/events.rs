@@ -15,6 +15,7 @@ use skep_api::time::parse_moment;
 use skep_api::version::ApiVersion;
 use skep_engine::{EngineEvent, EventKind};
 use skep_model::access::Role;
+use skep_model::timeline::EntryKind;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_node::{EventFeed, EventsFrom, SwarmEvent};
 use skep_os::clock::now;
@@ -186,9 +187,15 @@ async fn from_timeline(
     let entries = state.observer().timeline(query).await.unwrap_or_default();
     let messages = entries.into_iter().filter_map(|entry| {
         let at = Timestamp::parse_rfc3339(&entry.time)
-            .filter(|at| entry.kind == "crash" || *at < state.about().started_at)?;
-        let message =
-            Message::new("timeline", &entry.kind, &entry.id, [("name".to_owned(), entry.subject)].into(), "swarm", at);
+            .filter(|at| entry.kind == EntryKind::Crash || *at < state.about().started_at)?;
+        let message = Message::new(
+            "timeline",
+            entry.kind.as_str(),
+            &entry.id,
+            [("name".to_owned(), entry.subject)].into(),
+            "swarm",
+            at,
+        );
         Some(Message { sentence: entry.text, tone: Some(entry.tone), ..message })
     });
     messages.collect()

@@ -59,7 +59,7 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     explain_deploy(&view, &mut explanation, now());
     let began = causes::trouble_began(&view, &service, now());
     let query = Query::between(door.caller().role, Some(began.minus(causes::RECENT_CHANGES)), Some(began), MAX_CHANGES);
-    let query = Query { kinds: causes::CHANGE_KINDS.map(str::to_owned).into(), ..query };
+    let query = Query { kinds: causes::CHANGE_KINDS.into(), ..query };
     let changes = state.observer().timeline(query).await.unwrap_or_default();
     let alerts = state.observer().alerts.borrow().clone();
     causes::explain(&view, &service, &alerts, &changes, &mut explanation, now());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use skep_api::time::parse_moment;
 use skep_model::Timestamp;
 use skep_model::crash::CrashReport;
-use skep_model::timeline::{ENTRY_KINDS, TimelineEntry};
+use skep_model::timeline::{ENTRY_KINDS, EntryKind, TimelineEntry};
 use skep_monitor::timeline::Query;
 use skep_os::clock::now;
 
@@ -55,8 +55,8 @@ pub(super) fn times(query: &Params) -> Result<(Option<Timestamp>, Option<Timesta
 async fn list(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<Vec<TimelineEntry>>> {
     state.node().view()?;
     let (since, until) = times(&query)?;
-    let kinds = Vec::from_iter(query.text("kind").split_terminator(',').map(str::to_owned));
-    if let Some(unknown) = kinds.iter().find(|kind| !ENTRY_KINDS.contains(&kind.as_str())) {
+    let kinds = Vec::from_iter(query.text("kind").split_terminator(',').map(EntryKind::from));
+    if let Some(unknown) = kinds.iter().map(EntryKind::as_str).find(|kind| !ENTRY_KINDS.contains(kind)) {
         return Err(ApiError::invalid(format!("there is no kind {unknown:?}: use {}", ENTRY_KINDS.join(", "))));
     }
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT);

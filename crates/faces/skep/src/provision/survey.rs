@@ -24,12 +24,16 @@ fn bytes_on_disk(folder: &Path) -> u64 {
     output.ok().and_then(|bytes| bytes.trim().parse().ok()).unwrap_or(0)
 }
 
+fn is_not_found(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(skep_client::Error::Refused { status: hyper::StatusCode::NOT_FOUND, .. }))
+}
+
 pub(super) fn of_host(with_sizes: bool) -> anyhow::Result<HostSurvey> {
     let docker = Engine::of_host()?;
     let mut containers = Vec::new();
     for listed in items(&docker.get("/containers/json?all=1")?) {
         match docker.get(&format!("/containers/{}/json", text(&listed["Id"]))) {
-            Err(error) if error.to_string().starts_with("No such container") => {}
+            Err(error) if is_not_found(&error) => {}
             inspection => containers.push(inspection?),
         }
     }

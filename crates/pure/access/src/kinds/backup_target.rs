@@ -153,7 +153,7 @@ fn probe(request: &Request<'_>, wanted: &BackupTarget, is_key_new: bool) -> Resu
         Some(TargetContent::HasOtherKey) if is_key_new => Err(Denied::BadRequest(format!(
             "{place} has backups already: give their recovery key with --recovery-key-file, or choose an empty place"
         ))),
-        Some(TargetContent::HasOtherKey) => Err(Denied::BadRequest(format!(
+        Some(TargetContent::HasOtherKey) => Err(Denied::WrongRecoveryKey(format!(
             "wrong recovery key for the backups in {place}: give the key that was printed when they were set up"
         ))),
         Some(content) => Ok(content),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::backup::{Snapshot, TargetSlot};
+use skep_model::overview::EarlierStateKind;
 use skep_model::time::in_words;
 use skep_model::volume::{HostVolumes, Marker, Volume};
 use skep_store::View;
@@ -47,6 +48,16 @@ impl StateKind {
             Self::Copy => "copy",
             Self::Standby => "standby",
             Self::Snapshot(_) => "snapshot",
+        }
+    }
+}
+
+impl From<StateKind> for EarlierStateKind {
+    fn from(kind: StateKind) -> Self {
+        match kind {
+            StateKind::Copy => Self::Copy,
+            StateKind::Standby => Self::Standby,
+            StateKind::Snapshot(_) => Self::Snapshot,
         }
     }
 }

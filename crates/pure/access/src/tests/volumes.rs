@@ -118,7 +118,9 @@ impl Swarm {
     #[track_caller]
     pub(super) fn refuses(&mut self, intent: &Intent, text: &str) {
         match self.ask(ADMIN, intent) {
-            Err(Denied::BadRequest(reason)) => assert!(reason.contains(text), "{reason}"),
+            Err(Denied::BadRequest(reason) | Denied::WrongRecoveryKey(reason)) => {
+                assert!(reason.contains(text), "{reason}")
+            }
             other => panic!("expected a refusal with {text:?}, got {:?}", other.map(|admitted| admitted.audit)),
         }
     }

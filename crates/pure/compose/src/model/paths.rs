@@ -101,7 +101,9 @@ impl Resolver<'_, '_> {
         if let Some(rest) = written.strip_prefix('~') {
             match self.scope.variables.of_caller("HOME").filter(|home| !home.is_empty()) {
                 Some(home) => *written = path::clean(&format!("{home}/{rest}")),
-                None => self.reader.warn(at, "~ is not expanded, because the variable HOME is not set"),
+                None => {
+                    self.reader.warn_of_unset_variable(at, "~ is not expanded, because the variable HOME is not set")
+                }
             }
         }
         if !written.starts_with('/') {

@@ -6,10 +6,10 @@ use skep_model::automation::cron::{Cron, Run, RunState};
 use skep_model::automation::images::{ImageStage, ImageUpdates};
 use skep_model::automation::placement::PlacementRules;
 use skep_model::automation::scale::{Obstacle, Scale};
-use skep_model::automation::{AutomationRecord, Feature, other_tools};
+use skep_model::automation::{AutomationRecord, other_tools};
 use skep_model::backup::BackupTarget;
 use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::overview::{AutomationDetail, AutomationRow, DecisionRow, ScheduledRunRow};
+use skep_model::overview::{AutomationDetail, AutomationFeature, AutomationRow, DecisionRow, ScheduledRunRow};
 use skep_model::reference::shortened;
 use skep_model::resource::ONLY;
 use skep_model::service::Service;
@@ -52,7 +52,7 @@ pub fn detail(view: &View, service: &Service, now: Timestamp) -> AutomationDetai
     let notes = view.automation(&service.id).into_iter().flat_map(|record| record.notes.iter().rev());
     let decisions = notes.map(|note| DecisionRow {
         time: note.at.whole_seconds().to_string(),
-        feature: note.feature.as_str().to_owned(),
+        feature: note.feature.into(),
         decision: note.text.clone(),
     });
     let runs = view.timetable(&service.id).into_iter().flat_map(|timetable| timetable.runs.iter().rev());
@@ -79,7 +79,7 @@ fn run_row(run: &Run) -> ScheduledRunRow {
         started: text(run.iteration.map(|_| run.started_at)),
         ended: text(run.ended_at),
         duration: run.ended_at.map_or_else(String::new, |end| run.duration_until(end)),
-        state: run.state.as_str().to_owned(),
+        state: run.state.into(),
         reason: run.reason.clone(),
         task: run.task.as_ref().map_or_else(String::new, ToString::to_string),
         node: run.node.clone(),
@@ -93,9 +93,15 @@ fn join<const N: usize>(parts: [Option<String>; N]) -> String {
 }
 
 impl Subject<'_> {
-    fn row(&self, feature: &str, rule: String, state: String, problem: Option<String>) -> Option<AutomationRow> {
+    fn row(
+        &self,
+        feature: AutomationFeature,
+        rule: String,
+        state: String,
+        problem: Option<String>,
+    ) -> Option<AutomationRow> {
         let service = self.service.spec.name.clone();
-        Some(AutomationRow { service, feature: feature.to_owned(), rule, state, problem: problem.unwrap_or_default() })
+        Some(AutomationRow { service, feature, rule, state, problem: problem.unwrap_or_default() })
     }
 
     fn schedule(&self) -> Option<AutomationRow> {
@@ -131,7 +137,7 @@ impl Subject<'_> {
                 .was_reset
                 .then(|| "A wrong clock has reset the schedule. Check the managers' clocks.".to_owned()),
         };
-        self.row(Feature::Schedule.as_str(), rule, state, problem)
+        self.row(AutomationFeature::Schedule, rule, state, problem)
     }
 
     fn commands(&self) -> Option<AutomationRow> {
@@ -143,7 +149,12 @@ impl Subject<'_> {
         let is_judged = |run: &Run| !matches!(run.state, RunState::Running | RunState::Skipped);
         let mut judged = commands.keys().filter_map(|name| runs().find(|(own, run)| own == name && is_judged(run)));
         let problem = judged.find(|(_, run)| run.state != RunState::Succeeded).map(|(name, run)| sentence(name, run));
-        self.row(Feature::Schedule.as_str(), rules.join(", "), last.unwrap_or_else(|| "no run yet".to_owned()), problem)
+        self.row(
+            AutomationFeature::Schedule,
+            rules.join(", "),
+            last.unwrap_or_else(|| "no run yet".to_owned()),
+            problem,
+        )
     }
 
     /// Returns the problem of a feature that needs the proxy's counts.
@@ -172,7 +183,7 @@ impl Subject<'_> {
             Obstacle::Unmeasured => "A host or a task reports no load, so the service is not scaled down.".to_owned(),
         });
         let unrouted = if scale.needs_proxy() { self.unrouted() } else { None };
-        self.row(Feature::Scale.as_str(), rule, state, unrouted.or(obstacle))
+        self.row(AutomationFeature::Scale, rule, state, unrouted.or(obstacle))
     }
 
     fn placement(&self) -> Option<AutomationRow> {
@@ -206,7 +217,7 @@ impl Subject<'_> {
             let failed = moves.and_then(|moves| moves.failed_on.iter().find_map(host));
             failed.map(|host| format!("A move to {host} has failed. The next update of the service allows another."))
         };
-        self.row(Feature::Placement.as_str(), rule, state, problem)
+        self.row(AutomationFeature::Placement, rule, state, problem)
     }
 
     fn image(&self) -> Option<AutomationRow> {
@@ -218,7 +229,7 @@ impl Subject<'_> {
             policy.only_notifies.then(|| "notify only".to_owned()),
         ]);
         let Some(watch) = &self.record.image else {
-            return self.row(Feature::Image.as_str(), rule, "not checked yet".to_owned(), None);
+            return self.row(AutomationFeature::Image, rule, "not checked yet".to_owned(), None);
         };
         let candidate =
             watch.candidate.as_ref().map(|found| (shortened(&found.image), found.first_seen.whole_seconds()));
@@ -241,7 +252,7 @@ impl Subject<'_> {
             )),
             Some(_) | None => None,
         };
-        self.row(Feature::Image.as_str(), rule, state, problem)
+        self.row(AutomationFeature::Image, rule, state, problem)
     }
 
     fn canary(&self) -> Option<AutomationRow> {
@@ -257,11 +268,11 @@ impl Subject<'_> {
                 ("the last one failed".to_owned(), stands.then(|| format!("The canary failed: {reason}.")))
             }
         };
-        self.row(Feature::Canary.as_str(), rule, state, failure.or_else(|| self.unrouted()))
+        self.row(AutomationFeature::Canary, rule, state, failure.or_else(|| self.unrouted()))
     }
 
     fn other_tools(&self) -> Option<AutomationRow> {
-        const FEATURE: &str = "other-tools";
+        const FEATURE: AutomationFeature = AutomationFeature::OtherTools;
         let Self { view, service, .. } = *self;
         if let Some(tool) = other_tools::tool_of(&service.spec).filter(|_| view.replaces_other_tools()) {
             view.tasks_of_service(&service.id).find(|task| task.is_live())?;

@@ -2,13 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::states::{AutomationFeature, ScheduledRunState};
+
 /// One feature that is switched on for one service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AutomationRow {
     pub service: String,
     /// `schedule`, `scale`, `placement`, `image`, `canary` or `other-tools`.
-    pub feature: String,
+    pub feature: AutomationFeature,
     /// The labels in a few words.
     pub rule: String,
     /// The present state in a few words.
@@ -37,7 +39,7 @@ pub struct AutomationDetail {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DecisionRow {
     pub time: String,
-    pub feature: String,
+    pub feature: AutomationFeature,
     pub decision: String,
 }
 
@@ -54,7 +56,7 @@ pub struct ScheduledRunRow {
     /// Such as `3 seconds`.
     pub duration: String,
     /// `running`, `succeeded`, `failed`, `replaced`, `skipped` or `missed`.
-    pub state: String,
+    pub state: ScheduledRunState,
     pub reason: String,
     /// Id of the task that failed, or else of the last one. The following members are about it.
     pub task: String,

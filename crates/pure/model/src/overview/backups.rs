@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::states::{BackupState, DataKind, JobRowState, ProtectionLevel, RunRowState};
+
 /// The place of the swarm's backups, without its credentials and its recovery key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -34,7 +36,7 @@ pub struct TargetRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackupRow {
     /// `ok`, `none` before the first backup, `no-target`, `unscheduled`, `overdue`, `failed`, or `upkeep-failed`.
-    pub state: String,
+    pub state: BackupState,
     /// The state in a sentence, with the reason of a problem.
     pub summary: String,
     /// True if the state needs somebody's attention.
@@ -100,7 +102,7 @@ pub struct RunRow {
     /// `backup`, `restore` or `upkeep`.
     pub kind: String,
     /// `waiting` or `running`; after its end `done`, `failed` if any volume failed, or `cancelled`.
-    pub state: String,
+    pub state: RunRowState,
     /// False if the leader began it by a schedule.
     pub requested: bool,
     /// True if it uses the second target.
@@ -124,7 +126,7 @@ pub struct JobRow {
     /// Hostname of the node that does it, while it is under way.
     pub node: String,
     /// `waiting`, `preparing` while a backup uploads ahead of the pause, `frozen`, `working`, `done` or `failed`.
-    pub state: String,
+    pub state: JobRowState,
     pub files: u64,
     pub done_bytes: u64,
     /// An estimate; null if there is none.
@@ -158,12 +160,12 @@ pub struct BackupStatus {
 pub struct DataRow {
     pub name: String,
     /// `volume`, `folder`, `claim`, `state` or `image`.
-    pub kind: String,
+    pub kind: DataKind,
     pub stack: String,
     /// Hostnames of the nodes that have it.
     pub node: String,
     /// `unprotected`, `failing`, `pending` before its first scheduled backup, `off` or `protected`.
-    pub protection: String,
+    pub protection: ProtectionLevel,
     pub schedule: String,
     /// Time of the data in its last good backup.
     pub last_backup: String,

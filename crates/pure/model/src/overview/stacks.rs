@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ServiceRow;
+use super::states::{DeployPhase, DeployStep, HealthState};
 use crate::explain::Finding;
 use crate::stack::previews::PreviewSettings;
 
@@ -12,7 +13,7 @@ use crate::stack::previews::PreviewSettings;
 #[serde(default, rename_all = "PascalCase")]
 pub struct Health {
     /// The state in a word or two, such as `running`, `deploying` or `rolled back`.
-    pub state: String,
+    pub state: HealthState,
     pub tone: Tone,
     /// The reason in a sentence; empty if all is well.
     pub summary: String,
@@ -217,7 +218,7 @@ pub struct RevisionRow {
 pub struct DeployProgress {
     pub revision: u64,
     /// `waiting`, `fetching`, `applying`, `routing`, `taking-back` or `ended`.
-    pub phase: String,
+    pub phase: DeployPhase,
     /// The phase in a sentence.
     pub summary: String,
     /// In the order of the deploy.
@@ -234,7 +235,7 @@ pub struct ProgressRow {
     /// The service's full name.
     pub name: String,
     /// `waiting`, `starting`, `monitored`, `done`, `failed` or `removing`.
-    pub step: String,
+    pub step: DeployStep,
     pub tone: Tone,
     /// Tasks of this revision that are healthy, or have completed.
     pub ready: u64,

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::backups::{BackupRow, JobRow};
+use super::states::{BlockCopyState, CopyState, EarlierStateKind, ReplicationState, VolumeState};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -12,7 +13,7 @@ pub struct VolumeRow {
     pub stack: String,
     /// `ready`, `moving`, `preparing`, `unused`, `forgotten`, `every-host`, `ambiguous`, `unreachable`, `missing`,
     /// `lost`, `failed` or `removed`.
-    pub state: String,
+    pub state: VolumeState,
     /// The state in a sentence, with what to do about it.
     pub summary: String,
     /// True if the state needs somebody's attention.
@@ -59,7 +60,7 @@ pub struct VolumeRow {
 pub struct ReplicationRow {
     /// `pending`, `converting`, `alone`, `catching-up`, `in-sync`, `growing`, `deciding`, `waiting`, or `unknown` while
     /// the managers have no present report on the copies.
-    pub state: String,
+    pub state: ReplicationState,
     /// The state in sentences, with the reason of a problem and what to do about it.
     pub summary: String,
     /// True if the state needs somebody's attention.
@@ -88,7 +89,7 @@ pub struct BlockCopyRow {
     pub role: String,
     /// `up-to-date`, `frozen`, `converting`, `catching-up`, `behind`, `unconfirmed`, `failed`, `absent` or
     /// `unreachable`.
-    pub state: String,
+    pub state: BlockCopyState,
     /// Percentage that is copied, while it converts or catches up.
     pub percent: Option<u8>,
 }
@@ -162,7 +163,7 @@ pub struct CopyRow {
     /// Key of a copy that is set aside. It is empty for a volume that `docker volume ls` lists on its host.
     pub key: String,
     /// `volume`, `empty volume`, `set aside`, `being removed` or `not removed: REASON`.
-    pub state: String,
+    pub state: CopyState,
     pub bytes: Option<u64>,
     pub set_aside_at: String,
     /// Time at which its host removes it; empty if it is kept.
@@ -176,7 +177,7 @@ pub struct StateRow {
     #[serde(rename = "ID")]
     pub id: String,
     /// `copy`, `standby` or `snapshot`.
-    pub kind: String,
+    pub kind: EarlierStateKind,
     /// It has no later write.
     pub moment: String,
     /// A node's hostname, or the name of a target.
@@ -186,11 +187,9 @@ pub struct StateRow {
 }
 
 impl CopyRow {
-    pub const SET_ASIDE: &str = "set aside";
-
     /// Whether `skep volume undo` can bring it back.
     pub fn is_set_aside(&self) -> bool {
-        self.state == Self::SET_ASIDE
+        self.state == CopyState::SetAside
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::overview::{GateRow, MountRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow};
+use skep_model::overview::{
+    GateRow, MountRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow, VolumeState,
+};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::{Condition, Content, Gate, Stack};
 use skep_model::task::{Mount, MountKind};
@@ -14,7 +16,7 @@ use skep_store::View;
 use super::{depths, exists, revision, row};
 use crate::health::{Deploy, health};
 use crate::rows::hostname;
-use crate::services::{image, mode_word, ports, service_row};
+use crate::services::{image, ports, service_row};
 
 /// Leaves `rollback_to` and `may_deploy` to the caller. Returns `None` if there is no such stack.
 pub fn detail(view: &View, name: &str, now: Timestamp) -> Option<StackDetail> {
@@ -35,7 +37,7 @@ pub fn detail(view: &View, name: &str, now: Timestamp) -> Option<StackDetail> {
     let present = BTreeSet::from_iter(live.iter().map(|(_, row)| &row.name));
     for (service_name, service) in content.services.iter().filter(|(name, _)| !present.contains(name)) {
         let Some(health) = deploy.as_ref().and_then(|deploy| deploy.of_pending(service_name)) else { continue };
-        let (image, mode) = (image(&service.spec.task), mode_word(service.spec.mode).to_owned());
+        let (image, mode) = (image(&service.spec.task), service.spec.mode.into());
         let name = service_name.clone();
         let row = ServiceRow { name, stack: parts.stack.to_owned(), image, mode, health, ..ServiceRow::default() };
         services.push(parts.declared(&service.spec, row));
@@ -142,12 +144,12 @@ fn mount(mount: &Mount) -> MountRow {
 fn volume(row: VolumeRow, members: &[StackMember]) -> Option<StackVolume> {
     let users = members.iter().filter(|member| row.users.iter().any(|user| user.service_id == member.id));
     let services = Vec::from_iter(users.map(|member| member.service.name.clone()));
-    let tone = match row.state.as_str() {
+    let tone = match row.state {
         _ if row.failing => Tone::Bad,
-        "ready" | "every-host" => Tone::Good,
-        "moving" | "preparing" => Tone::Busy,
+        VolumeState::Ready | VolumeState::EveryHost => Tone::Good,
+        VolumeState::Moving | VolumeState::Preparing => Tone::Busy,
         _ => Tone::Idle,
     };
-    let health = health(&row.state, tone, row.summary);
+    let health = health(row.state.as_str().into(), tone, row.summary);
     (!services.is_empty()).then_some(StackVolume { name: row.name, health, home: row.home, bytes: row.bytes, services })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::overview::{RevisionRow, Tone};
+use skep_model::overview::{HealthState, RevisionRow, Tone};
 use skep_model::stack::plan::{PlannedAction, ServicePlan};
 use skep_model::stack::{Content, Origin, Stack};
 use skep_store::View;
@@ -29,7 +29,9 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::Found => ("found", "the services as they were found".to_owned(), ""),
         };
         let outcome = match kept.origin {
-            Origin::Found => health("found", Tone::Idle, "It records services that were made or changed by hand."),
+            Origin::Found => {
+                health(HealthState::Found, Tone::Idle, "It records services that were made or changed by hand.")
+            }
             _ => of_revision(&stack, kept.number),
         };
         rows.push(RevisionRow {

@@ -8,7 +8,9 @@ use skep_control::stacks::{ServiceProgress, Step, is_healthy, stopping_tasks};
 use skep_model::automation::canary::Canary;
 use skep_model::backup::ReleaseBackup;
 use skep_model::explain::{Finding, Topic};
-use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
+use skep_model::overview::{
+    DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, HealthState, ProgressRow, Tone,
+};
 use skep_model::service::Service;
 use skep_model::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
 use skep_model::storage::{COPIED_ONCE, WEB_ROOT};
@@ -37,7 +39,8 @@ const UNKNOWN: u8 = 5;
 /// Returns the progress without its `failure`, which [`failure`] describes. A revision that is gone has ended.
 pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgress {
     let (Some(stack), Some(kept)) = (view.get::<Stack>(name), revision(view, name, number)) else {
-        let outcome = health("interrupted", Tone::Warning, format!("Revision {number} of {name} was removed."));
+        let outcome =
+            health(HealthState::Interrupted, Tone::Warning, format!("Revision {number} of {name} was removed."));
         return ended(number, Vec::new(), DeployEnd { outcome, exit_code: UNKNOWN, notes: Vec::new() });
     };
     let mut state = of_watched_revision(&stack, number);
@@ -47,15 +50,19 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         None if rollout.is_none() && number != stack.spec.wanted => &Outcome::Superseded,
         None => {
             let phase = match rollout.map(|rollout| &rollout.phase) {
-                None => "waiting",
-                Some(Phase::Fetching) => "fetching",
-                Some(Phase::BackingUp(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => "dumping",
-                Some(Phase::BackingUp(_)) => "backing-up",
-                Some(Phase::Closing) => "closing",
-                Some(Phase::Restoring(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => "loading",
-                Some(Phase::Restoring(_)) => "restoring",
-                Some(Phase::Applying) => "applying",
-                Some(Phase::TakingBack { .. }) => "taking-back",
+                None => DeployPhase::Waiting,
+                Some(Phase::Fetching) => DeployPhase::Fetching,
+                Some(Phase::BackingUp(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => {
+                    DeployPhase::Dumping
+                }
+                Some(Phase::BackingUp(_)) => DeployPhase::BackingUp,
+                Some(Phase::Closing) => DeployPhase::Closing,
+                Some(Phase::Restoring(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => {
+                    DeployPhase::Loading
+                }
+                Some(Phase::Restoring(_)) => DeployPhase::Restoring,
+                Some(Phase::Applying) => DeployPhase::Applying,
+                Some(Phase::TakingBack { .. }) => DeployPhase::TakingBack,
             };
             let failed = failure_of(&stack, number).map(|failure| &failure.service);
             let steps = rollout.into_iter().flat_map(|_| skep_control::stacks::progress(view, name, now));
@@ -66,18 +73,19 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 let is_cause = failed == Some(&service.name);
                 let row = running_row(view, name, service, age, now);
                 if is_cause {
-                    ProgressRow { step: "failed".to_owned(), tone: Tone::Bad, detail: String::new(), ..row }
+                    ProgressRow { step: DeployStep::Failed, tone: Tone::Bad, detail: String::new(), ..row }
                 } else {
                     row
                 }
             });
             let services = services.collect();
             let summary = match phase {
-                "dumping" => format!("Revision {number} of {name} waits for the dump of its database."),
-                "loading" => format!("Revision {number} of {name} waits for the new version to load the dump."),
+                DeployPhase::Dumping => format!("Revision {number} of {name} waits for the dump of its database."),
+                DeployPhase::Loading => {
+                    format!("Revision {number} of {name} waits for the new version to load the dump.")
+                }
                 _ => state.summary,
             };
-            let phase = phase.to_owned();
             return DeployProgress { revision: number, phase, summary, services, failure: None, end: None };
         }
     };
@@ -89,7 +97,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             notes.extend(view.services_of(name).filter_map(|service| finishing(view, service)));
             if is_down {
                 state = health(
-                    "down",
+                    HealthState::Down,
                     Tone::Bad,
                     format!("Revision {number} of {name} runs, but visitors are still not served."),
                 );
@@ -141,7 +149,7 @@ fn unserved(view: &View, stack: &str) -> (bool, Vec<String>) {
 
 fn ended(revision: u64, services: Vec<ProgressRow>, end: DeployEnd) -> DeployProgress {
     let summary = end.outcome.summary.clone();
-    DeployProgress { revision, phase: "ended".to_owned(), summary, services, failure: None, end: Some(end) }
+    DeployProgress { revision, phase: DeployPhase::Ended, summary, services, failure: None, end: Some(end) }
 }
 
 /// `age` is the time since the service's gates opened.
@@ -154,31 +162,24 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
     let trial = live.and_then(|live| trial_in_words(view, live));
     let (step, tone, detail) = match &service.step {
         Step::Starting | Step::Monitored | Step::Done if trial.is_some() => {
-            ("monitored", Tone::Busy, trial.unwrap_or_default())
+            (DeployStep::Monitored, Tone::Busy, trial.unwrap_or_default())
         }
-        Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
-        Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
+        Step::Waiting(others) if others.is_empty() => (DeployStep::Waiting, Tone::Idle, String::new()),
+        Step::Waiting(others) => (DeployStep::Waiting, Tone::Idle, format!("waits for {}", others.join(", "))),
         Step::Starting if let Some(old) = live.and_then(|live| awaited_old_task(view, live, now)) => {
-            ("starting", Tone::Busy, old)
+            (DeployStep::Starting, Tone::Busy, old)
         }
         Step::Starting if age >= STUCK_START && live.is_none_or(|live| !has_known_fault(view, live)) => {
             let advice = live.map(|live| deadline_advice(stack, live)).unwrap_or_default();
-            ("starting", Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
+            (DeployStep::Starting, Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
         }
-        Step::Starting => ("starting", Tone::Busy, reason()),
-        Step::Monitored => ("monitored", Tone::Busy, String::new()),
-        Step::Done => ("done", Tone::Good, live.map_or("", |live| remark_when_done(view, live)).to_owned()),
-        Step::Failed => ("failed", Tone::Bad, reason()),
-        Step::Removing => ("removing", Tone::Busy, String::new()),
+        Step::Starting => (DeployStep::Starting, Tone::Busy, reason()),
+        Step::Monitored => (DeployStep::Monitored, Tone::Busy, String::new()),
+        Step::Done => (DeployStep::Done, Tone::Good, live.map_or("", |live| remark_when_done(view, live)).to_owned()),
+        Step::Failed => (DeployStep::Failed, Tone::Bad, reason()),
+        Step::Removing => (DeployStep::Removing, Tone::Busy, String::new()),
     };
-    ProgressRow {
-        name: service.name,
-        step: step.to_owned(),
-        tone,
-        ready: service.ready,
-        wanted: service.wanted,
-        detail,
-    }
+    ProgressRow { name: service.name, step, tone, ready: service.ready, wanted: service.wanted, detail }
 }
 
 /// Describes an old task that has not ended yet.
@@ -281,24 +282,21 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
     let rows = ordered.into_iter().filter_map(|(name, _)| {
         let service = service_named(view, name);
         let (step, tone, detail) = match outcome {
-            _ if outcome.failure().is_some_and(|failure| failure.service == name) => ("failed", Tone::Bad, ""),
-            Outcome::Deployed => ("done", Tone::Good, service.map_or("", |live| remark_when_done(view, live))),
-            Outcome::TakenBack { .. } if is_rolled_back_job(view, service?) => {
-                ("done", Tone::Idle, "was started with the new version, which is not undone")
+            _ if outcome.failure().is_some_and(|failure| failure.service == name) => {
+                (DeployStep::Failed, Tone::Bad, "")
             }
-            Outcome::TakenBack { .. } => service.map(|_| ("done", Tone::Idle, "as before"))?,
-            _ if is_healthy(view, service?) => ("done", Tone::Idle, ""),
-            _ => ("starting", Tone::Warning, ""),
+            Outcome::Deployed => {
+                (DeployStep::Done, Tone::Good, service.map_or("", |live| remark_when_done(view, live)))
+            }
+            Outcome::TakenBack { .. } if is_rolled_back_job(view, service?) => {
+                (DeployStep::Done, Tone::Idle, "was started with the new version, which is not undone")
+            }
+            Outcome::TakenBack { .. } => service.map(|_| (DeployStep::Done, Tone::Idle, "as before"))?,
+            _ if is_healthy(view, service?) => (DeployStep::Done, Tone::Idle, ""),
+            _ => (DeployStep::Starting, Tone::Warning, ""),
         };
         let (ready, wanted) = service.map_or((0, 0), |service| ready_and_wanted(view, service));
-        Some(ProgressRow {
-            name: name.to_owned(),
-            step: step.to_owned(),
-            tone,
-            ready,
-            wanted,
-            detail: detail.to_owned(),
-        })
+        Some(ProgressRow { name: name.to_owned(), step, tone, ready, wanted, detail: detail.to_owned() })
     });
     rows.collect()
 }
@@ -397,11 +395,16 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
         }
     }
     let (outcome, exit_code) = match faults.is_empty() {
-        true if !warnings.is_empty() => (health("unchanged", Tone::Warning, "Nothing has changed."), DEPLOYED),
-        true => (health("unchanged", Tone::Good, "Nothing has changed, and all services are healthy."), DEPLOYED),
-        false => {
-            (health("unhealthy", Tone::Bad, "Nothing has changed, but not all services are healthy."), NOT_HEALTHY)
+        true if !warnings.is_empty() => {
+            (health(HealthState::Unchanged, Tone::Warning, "Nothing has changed."), DEPLOYED)
         }
+        true => {
+            (health(HealthState::Unchanged, Tone::Good, "Nothing has changed, and all services are healthy."), DEPLOYED)
+        }
+        false => (
+            health(HealthState::Unhealthy, Tone::Bad, "Nothing has changed, but not all services are healthy."),
+            NOT_HEALTHY,
+        ),
     };
     Some(DeployEnd { outcome, exit_code, notes: [faults, warnings].concat() })
 }
@@ -409,13 +412,16 @@ pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
 /// Returns the progress of a deployed revision while it is not known that every host routes to its tasks.
 pub fn routing(deployed: &DeployProgress) -> DeployProgress {
     let summary = "Not every host routes to the new tasks yet.".to_owned();
-    DeployProgress { phase: "routing".to_owned(), summary, end: None, ..deployed.clone() }
+    DeployProgress { phase: DeployPhase::Routing, summary, end: None, ..deployed.clone() }
 }
 
 /// Returns the end of a deployed revision if the hosts have not confirmed their routes in time.
 pub fn unconfirmed(deployed: DeployProgress, reason: &str) -> DeployProgress {
     let summary = format!("Revision {} runs, but not every host is known to route to it: {reason}.", deployed.revision);
-    let end =
-        DeployEnd { outcome: health("unconfirmed", Tone::Warning, summary), exit_code: UNKNOWN, notes: Vec::new() };
+    let end = DeployEnd {
+        outcome: health(HealthState::Unconfirmed, Tone::Warning, summary),
+        exit_code: UNKNOWN,
+        notes: Vec::new(),
+    };
     ended(deployed.revision, deployed.services, end)
 }

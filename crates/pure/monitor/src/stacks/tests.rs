@@ -92,12 +92,12 @@ impl Swarm {
     /// Returns the states of the stack and of its services, and the alerts.
     fn shown(&self) -> String {
         let overview = overview::of(self.view(), None, &Metrics::default(), NOW);
-        let stacks = overview.stacks.values().flatten().map(|row| row.health.state.clone());
+        let stacks = overview.stacks.values().flatten().map(|row| row.health.state.to_string());
         let mut services = Vec::from_iter(overview.services.values().flatten());
         services.sort_by_key(|row| &row.name);
         let problems = alerts::problems(&overview, &[], &Default::default(), NOW);
         let problems = problems.into_keys().filter(|key| key != alerts::NO_LEADER);
-        Vec::from_iter(stacks.chain(services.iter().map(|row| row.health.state.clone())).chain(problems)).join(", ")
+        Vec::from_iter(stacks.chain(services.iter().map(|row| row.health.state.to_string())).chain(problems)).join(", ")
     }
 }
 

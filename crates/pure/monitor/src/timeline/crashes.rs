@@ -12,7 +12,7 @@ use skep_model::task::{Task, TaskState};
 
 use skep_control::census::has_crashed;
 use skep_model::task_error::{OOM_KILLED, START_FAILED, SUPERVISOR_DIED, UNHEALTHY};
-use skep_model::timeline::TimelineEntry;
+use skep_model::timeline::{EntryKind, TimelineEntry};
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_store::{Event, Object, View};
 
@@ -57,7 +57,7 @@ impl Crashes {
             stack: task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default(),
             node,
             count,
-            ..entry(view, event.at, "crash", &task.service_name, Tone::Bad, &text)
+            ..entry(view, event.at, EntryKind::Crash, &task.service_name, Tone::Bad, &text)
         };
         self.loops.retain(|_, known| known.uncounted.is_some() || event.at.since(known.last) < CALM);
         let fresh = Loop { began: event.at, last: event.at, causes: BTreeSet::new(), uncounted: None };

@@ -9,7 +9,7 @@ use skep_model::resource::{Kind, Resource, Stored};
 use skep_model::stack::{Origin, Revision, Stack};
 use skep_model::task::{Task, TaskState};
 use skep_model::text::plain;
-use skep_model::timeline::TimelineEntry;
+use skep_model::timeline::{EntryKind, TimelineEntry};
 use skep_model::verdict::{FaultSeverity, SiteVerdict};
 use skep_model::volume::Volume;
 use skep_model::{Labels, Timestamp};
@@ -25,11 +25,18 @@ const MAX_TEXT: usize = 1500;
 pub(crate) const CHANGED_FIELDS: &str = "Changed:";
 
 /// The id is that of the kind and subject. Entries from the log get their position in it as well.
-pub(super) fn entry(view: &View, at: Timestamp, kind: &str, subject: &str, tone: Tone, text: &str) -> TimelineEntry {
+pub(super) fn entry(
+    view: &View,
+    at: Timestamp,
+    kind: EntryKind,
+    subject: &str,
+    tone: Tone,
+    text: &str,
+) -> TimelineEntry {
     TimelineEntry {
         id: format!("{kind}/{subject}"),
         time: at.sortable(),
-        kind: kind.to_owned(),
+        kind,
         tone,
         subject: subject.to_owned(),
         stack: stack_of(view, subject),
@@ -59,7 +66,7 @@ pub fn of_docker_event(
     let attribute = |key: &str| attributes.get(key).map_or("", String::as_str);
     let name = attribute("name");
     let (text, tone) = sentences::event(kind, action, "", attributes);
-    let made = |kind: &str, text: &str| entry(view, at, kind, name, tone, text);
+    let made = |kind: EntryKind, text: &str| entry(view, at, kind, name, tone, text);
     match (kind, change.map(|change| &change.object)) {
         ("stack", _) => {
             let revision = attribute("revision").parse().ok().and_then(|number| view.revision(name, number));
@@ -69,7 +76,7 @@ pub fn of_docker_event(
                 .unwrap_or_default();
             Some(TimelineEntry {
                 stack: name.to_owned(),
-                ..made("deploy", &format!("{}{origin}", text.trim_end_matches('.')))
+                ..made(EntryKind::Deploy, &format!("{}{origin}", text.trim_end_matches('.')))
             })
         }
         // Every node passes this state when the leader changes.
@@ -79,8 +86,10 @@ pub fn of_docker_event(
         {
             None
         }
-        ("node", _) => Some(TimelineEntry { node: name.to_owned(), stack: String::new(), ..made("host", &text) }),
-        ("automation", _) => Some(made("automation", &text)),
+        ("node", _) => {
+            Some(TimelineEntry { node: name.to_owned(), stack: String::new(), ..made(EntryKind::Host, &text) })
+        }
+        ("automation", _) => Some(made(EntryKind::Automation, &text)),
         ("service", Some(Object::Service(Some(old), Some(new)))) if old.spec != new.spec => {
             let fields = Vec::from_iter(
                 skep_control::preview::fields::changes(view, &old.spec, &new.spec)
@@ -93,10 +102,10 @@ pub fn of_docker_event(
             let stack = view.get::<Stack>(crate::services::stack_of(new));
             let is_deploy =
                 old.spec.task != new.spec.task && !stack.is_some_and(|stack| stack.spec.is_busy(stack.status));
-            Some(made(if is_deploy { "deploy" } else { "service" }, &format!("{text}{fields}")))
+            Some(made(if is_deploy { EntryKind::Deploy } else { EntryKind::Service }, &format!("{text}{fields}")))
         }
         ("service", _) if ["updating", "completed"].contains(&attribute("updatestate.new")) => None,
-        ("service", _) => Some(made("service", &text)),
+        ("service", _) => Some(made(EntryKind::Service, &text)),
         _ => None,
     }
 }
@@ -112,11 +121,12 @@ fn origin(revision: &Revision) -> String {
 
 /// Describes the changes that have no event in Docker, but for the crashes of tasks.
 pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
-    let made =
-        |kind: &str, subject: &str, (tone, text): (Tone, String)| entry(view, event.at, kind, subject, tone, &text);
+    let made = |kind: EntryKind, subject: &str, (tone, text): (Tone, String)| {
+        entry(view, event.at, kind, subject, tone, &text)
+    };
     match &event.object {
         Object::Task(Some(old), Some(new)) => {
-            Vec::from_iter(of_check(view, old, new).map(|news| made("check", &new.service_name, news)))
+            Vec::from_iter(of_check(view, old, new).map(|news| made(EntryKind::Check, &new.service_name, news)))
         }
         Object::Node(Some(old), Some(new)) => of_description(view, event.at, &old.description, &new.description),
         Object::Resource(old, Some(new)) => {
@@ -128,15 +138,15 @@ pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
                 let is_served = view.tasks_of_service(&service.id).any(|task| view.is_up(task));
                 Vec::from_iter(
                     of_verdict(name, old.map(|old| old.spec), new.spec, is_served)
-                        .map(|news| made("check", name, news)),
+                        .map(|news| made(EntryKind::Check, name, news)),
                 )
             } else if let Some((Some(old), new)) = versions::<Volume>(old, new) {
-                Vec::from_iter(of_volume(view, &old, &new).map(|news| made("volume", new.name, news)))
+                Vec::from_iter(of_volume(view, &old, &new).map(|news| made(EntryKind::Volume, new.name, news)))
             } else if let Some((old, new)) = versions::<BackupRun>(old, new)
                 && new.status.stage.has_ended()
                 && old.is_none_or(|old| !old.status.stage.has_ended())
             {
-                of_run(&new).map(|(name, news)| made("backup", name, news)).collect()
+                of_run(&new).map(|(name, news)| made(EntryKind::Backup, name, news)).collect()
             } else {
                 Vec::new()
             }
@@ -151,7 +161,7 @@ fn of_description(view: &View, at: Timestamp, old: &NodeDescription, new: &NodeD
     let made = |at: Timestamp, tone: Tone, text: &str| TimelineEntry {
         node: name.clone(),
         stack: String::new(),
-        ..entry(view, at, "host", name, tone, text)
+        ..entry(view, at, EntryKind::Host, name, tone, text)
     };
     let crashes = new.crashes.iter().filter(|crash| !old.crashes.contains(crash));
     let mut entries = Vec::from_iter(crashes.map(|crash| made(crash.at.min(at), Tone::Bad, &crash.sentence(name))));
@@ -259,7 +269,7 @@ pub fn of_audit_line(view: &View, at: Timestamp, who: &str, what: &str, name: &s
     }
     let (noun, _) = what.split_once('.').unwrap_or_default();
     let subject = if what == "request" { "" } else { name.split(' ').next().unwrap_or_default() };
-    let mut made = entry(view, at, "change", subject, Tone::Idle, &sentences::audit(who, what, "", name));
+    let mut made = entry(view, at, EntryKind::Change, subject, Tone::Idle, &sentences::audit(who, what, "", name));
     // An account may have the name of a stack, whose operators read its entries.
     if !["stack", "service", "secret", "config", "network", "volume"].contains(&noun) {
         made.stack.clear();
@@ -287,7 +297,7 @@ pub fn of_build(
     TimelineEntry {
         stack: stack.to_owned(),
         lines,
-        ..entry(view, at, "build", &name, tone, &format!("The image of {name} {verb}"))
+        ..entry(view, at, EntryKind::Build, &name, tone, &format!("The image of {name} {verb}"))
     }
 }
 
@@ -301,7 +311,7 @@ pub fn of_alerts(view: &View, at: Timestamp, before: &Problems, now: &Problems) 
         .map(|(key, text)| (key, Tone::Good, format!("Resolved: {text}")));
     let entries = started.chain(ended).map(|(key, tone, text)| {
         let (_, subject) = key.split_once('/').unwrap_or_default();
-        TimelineEntry { id: key.clone(), ..entry(view, at, "alert", subject, tone, &text) }
+        TimelineEntry { id: key.clone(), ..entry(view, at, EntryKind::Alert, subject, tone, &text) }
     });
     entries.collect()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
 use skep_model::access::Role;
-use skep_model::timeline::TimelineEntry;
+use skep_model::timeline::{EntryKind, TimelineEntry};
 
 #[derive(Clone, Debug)]
 pub struct Query {
@@ -14,7 +14,7 @@ pub struct Query {
     /// The name of a stack, service, node or volume; empty for all.
     pub subject: String,
     /// Empty for all.
-    pub kinds: Vec<String>,
+    pub kinds: Vec<EntryKind>,
     /// Text that the sentence or a line must contain, in any case.
     pub search: String,
     /// The number of newest entries.
@@ -77,9 +77,9 @@ impl Query {
     /// of the stack.
     fn as_allowed(&self, mut entry: TimelineEntry) -> Option<TimelineEntry> {
         let is_in_charge = self.role.may_change(&entry.stack);
-        match entry.kind.as_str() {
-            "change" if !is_in_charge => return None,
-            "build" if !is_in_charge => entry.lines.clear(),
+        match entry.kind {
+            EntryKind::Change if !is_in_charge => return None,
+            EntryKind::Build if !is_in_charge => entry.lines.clear(),
             _ => {}
         }
         Some(entry)
@@ -90,7 +90,9 @@ impl Query {
         let is_about = self.subject.is_empty()
             || [&entry.subject, &entry.stack, &entry.node].contains(&&self.subject)
             || (entry.stack.is_empty() && is_part(&entry.subject, &self.subject))
-            || (entry.kind == "deploy" && entry.subject == entry.stack && is_part(&self.subject, &entry.stack));
+            || (entry.kind == EntryKind::Deploy
+                && entry.subject == entry.stack
+                && is_part(&self.subject, &entry.stack));
         let search = self.search.to_lowercase();
         let mut texts = [&entry.text].into_iter().chain(&entry.lines);
         is_about

@@ -6,7 +6,7 @@ use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen
 use skep_control::volumes::reason_to_wait;
 use skep_model::Timestamp;
 use skep_model::node::NodeState;
-use skep_model::overview::{BlockCopyRow, ReplicationRow, TakeoverRow};
+use skep_model::overview::{BlockCopyRow, BlockCopyState, ReplicationRow, ReplicationState, TakeoverRow};
 use skep_model::resource::Stored;
 use skep_model::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
 use skep_model::volume::{ArrivalState, Volume};
@@ -16,15 +16,10 @@ use crate::rows::{hostname, report};
 
 const TAKEOVER_SHOWN: Duration = Duration::from_hours(24);
 
-pub(crate) const CATCHING_UP: &str = "catching-up";
-pub(crate) const ALONE: &str = "alone";
 const OUTLOOK: &str = "If it stays away for some minutes, any other node that fits gets a new copy.";
-const CONVERTING: &str = "converting";
-const UP_TO_DATE: &str = "up-to-date";
-const FROZEN: &str = "frozen";
 
-/// The word of a state, whether it needs attention, and its sentence.
-type State = (&'static str, bool, String);
+/// A state, whether it needs attention, and its sentence.
+type State = (ReplicationState, bool, String);
 
 pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> Option<ReplicationRow> {
     let replication = &volume.status.replication;
@@ -45,15 +40,15 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> O
                 Some(_) => "are stopped for the last round",
                 None => "restart once, when its files are copied and no deploy is under way",
             };
-            (CONVERTING, false, format!("It is being converted to {goal}. Its tasks {tasks}."))
+            (ReplicationState::Converting, false, format!("It is being converted to {goal}. Its tasks {tasks}."))
         }
         (Some(pair), None) => working(view, pair),
-        (None, None) => ("pending", false, "It has no second copy yet.".to_owned()),
+        (None, None) => (ReplicationState::Pending, false, "It has no second copy yet.".to_owned()),
     };
     if let Some(problem) = replication.problem.as_ref().filter(|problem| !summary.contains(*problem)) {
         summary += &format!(" Problem: {}.", problem.trim_end_matches('.'));
     }
-    Some(ReplicationRow { state: state.to_owned(), summary, failing: failing || replication.problem.is_some(), ..row })
+    Some(ReplicationRow { state, summary, failing: failing || replication.problem.is_some(), ..row })
 }
 
 pub(super) fn taken_over_at(volume: &Stored<'_, Volume>) -> Option<Timestamp> {
@@ -72,9 +67,17 @@ fn stalled(view: &View, volume: &Stored<'_, Volume>, pair: &Pair) -> State {
         pair.sides().any(|side| device_of(view, side).is_some_and(|device| device.peer_disk().is_some()));
     let is_home_mute = is_connected && view.is_node_lost(&pair.home.node);
     if goes_on_by_itself(view, pair) && !is_home_mute {
-        return ("deciding", true, "Its writes wait while the managers choose the copy that goes on.".to_owned());
+        return (
+            ReplicationState::Deciding,
+            true,
+            "Its writes wait while the managers choose the copy that goes on.".to_owned(),
+        );
     }
-    let state = if pair.sides().all(|side| view.is_node_lost(&side.node)) { "unknown" } else { "waiting" };
+    let state = if pair.sides().all(|side| view.is_node_lost(&side.node)) {
+        ReplicationState::Unknown
+    } else {
+        ReplicationState::Waiting
+    };
     let reason = reason_to_wait(view, volume).unwrap_or_else(|| "its home has no whole copy".to_owned());
     (state, true, format!("It waits: {reason}."))
 }
@@ -82,29 +85,43 @@ fn stalled(view: &View, volume: &Stored<'_, Volume>, pair: &Pair) -> State {
 fn working(view: &View, pair: &Pair) -> State {
     let home = hostname(view, &pair.home.node);
     let only = format!("Its only valid copy is on {home}.");
-    let Some(node) = pair.second_node() else { return (ALONE, true, only) };
+    let Some(node) = pair.second_node() else { return (ReplicationState::Alone, true, only) };
     let (second, is_down) = (hostname(view, node), view.is_node_lost(node));
     let is_unheard =
         |side: &&PairSide| view.node(&side.node).is_some_and(|node| node.status.state == NodeState::Unknown);
     if let Some(side) = pair.sides().find(is_unheard).filter(|_| !is_down && is_in_sync(view, pair)) {
         let silent = hostname(view, &side.node);
-        return ("unknown", false, format!("Its copies were in sync, but {silent} has yet to report to the leader."));
+        return (
+            ReplicationState::Unknown,
+            false,
+            format!("Its copies were in sync, but {silent} has yet to report to the leader."),
+        );
     }
     match pair.phase {
         _ if is_down && is_in_sync(view, pair) => (
-            "in-sync",
+            ReplicationState::InSync,
             true,
             format!("{home} reports both copies as in sync, but {second} is down and could not take over."),
         ),
-        _ if is_down => (ALONE, true, format!("{only} The other is on {second}, which is down. {OUTLOOK}")),
-        PairPhase::Growing => ("growing", false, format!("Its copies on {home} and {second} are growing.")),
-        _ if is_in_sync(view, pair) => ("in-sync", false, format!("Every synced write is on {home} and {second}.")),
-        PairPhase::CatchingUp if copied_bytes(view, pair).is_none() => {
-            (ALONE, pair.failed_joins > 0, format!("{only} It is trying to reach {second}."))
+        _ if is_down => {
+            (ReplicationState::Alone, true, format!("{only} The other is on {second}, which is down. {OUTLOOK}"))
         }
-        PairPhase::CatchingUp => (CATCHING_UP, false, format!("{only} The copy on {second} is catching up.")),
-        _ if is_second_new(view, pair) => (CATCHING_UP, false, format!("{only} A new copy is being made on {second}.")),
-        _ => (ALONE, true, format!("{only} The copy on {second} is not connected yet.")),
+        PairPhase::Growing => {
+            (ReplicationState::Growing, false, format!("Its copies on {home} and {second} are growing."))
+        }
+        _ if is_in_sync(view, pair) => {
+            (ReplicationState::InSync, false, format!("Every synced write is on {home} and {second}."))
+        }
+        PairPhase::CatchingUp if copied_bytes(view, pair).is_none() => {
+            (ReplicationState::Alone, pair.failed_joins > 0, format!("{only} It is trying to reach {second}."))
+        }
+        PairPhase::CatchingUp => {
+            (ReplicationState::CatchingUp, false, format!("{only} The copy on {second} is catching up."))
+        }
+        _ if is_second_new(view, pair) => {
+            (ReplicationState::CatchingUp, false, format!("{only} A new copy is being made on {second}."))
+        }
+        _ => (ReplicationState::Alone, true, format!("{only} The copy on {second} is not connected yet.")),
     }
 }
 
@@ -134,7 +151,8 @@ fn percent(part: u64, whole: u64) -> Option<u8> {
 /// Returns a row without the state.
 fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
     let copies = Vec::from_iter(pair.sides().map(|side| copy(view, pair, side)));
-    let has_valid_one = copies.iter().any(|copy| [UP_TO_DATE, FROZEN].contains(&copy.state.as_str()));
+    let has_valid_one =
+        copies.iter().any(|copy| matches!(copy.state, BlockCopyState::UpToDate | BlockCopyState::Frozen));
     let used_bytes = copy_of(view, &pair.home).and_then(|copy| copy.used_bytes);
     let takeover = pair.takeover.as_ref().filter(|takeover| now.since(takeover.at.believed(now)) < TAKEOVER_SHOWN).map(
         |takeover| {
@@ -160,18 +178,22 @@ fn facts(view: &View, pair: &Pair, now: Timestamp) -> ReplicationRow {
 fn copy(view: &View, pair: &Pair, side: &PairSide) -> BlockCopyRow {
     let is_home = *side == pair.home;
     let state = match device_of(view, side) {
-        None if view.is_node_lost(&side.node) => "unreachable",
-        None => "absent",
-        Some(device) if device.disk == DiskState::Failed => "failed",
-        Some(device) if device.is_frozen => FROZEN,
-        Some(_) if is_in_sync(view, pair) => UP_TO_DATE,
-        Some(_) if !is_home && pair.phase == PairPhase::CatchingUp && !is_stalled(view, pair) => CATCHING_UP,
+        None if view.is_node_lost(&side.node) => BlockCopyState::Unreachable,
+        None => BlockCopyState::Absent,
+        Some(device) if device.disk == DiskState::Failed => BlockCopyState::Failed,
+        Some(device) if device.is_frozen => BlockCopyState::Frozen,
+        Some(_) if is_in_sync(view, pair) => BlockCopyState::UpToDate,
+        Some(_) if !is_home && pair.phase == PairPhase::CatchingUp && !is_stalled(view, pair) => {
+            BlockCopyState::CatchingUp
+        }
         // DRBD calls a disconnected copy up to date, whatever its peer has written since.
-        Some(device) if device.disk == DiskState::Behind || (!is_home && pair.phase == PairPhase::Alone) => "behind",
-        Some(_) if is_home && !pair.phase.is_undecided() => UP_TO_DATE,
-        Some(_) => "unconfirmed",
+        Some(device) if device.disk == DiskState::Behind || (!is_home && pair.phase == PairPhase::Alone) => {
+            BlockCopyState::Behind
+        }
+        Some(_) if is_home && !pair.phase.is_undecided() => BlockCopyState::UpToDate,
+        Some(_) => BlockCopyState::Unconfirmed,
     };
-    let copied = if state == CATCHING_UP { copied_bytes(view, pair) } else { None };
+    let copied = if state == BlockCopyState::CatchingUp { copied_bytes(view, pair) } else { None };
     copy_row(view, side, is_home, state, copied.and_then(|copied| percent(copied, pair.bytes)))
 }
 
@@ -183,16 +205,16 @@ fn new_copy(view: &View, volume: &Stored<'_, Volume>, conversion: &Conversion) -
         Some(ArrivalState::CaughtUp { .. }) => Some(100),
         Some(ArrivalState::Failed(_)) | None => None,
     };
-    Some(copy_row(view, &side, true, CONVERTING, share))
+    Some(copy_row(view, &side, true, BlockCopyState::Converting, share))
 }
 
-fn copy_row(view: &View, side: &PairSide, is_home: bool, state: &str, percent: Option<u8>) -> BlockCopyRow {
+fn copy_row(view: &View, side: &PairSide, is_home: bool, state: BlockCopyState, percent: Option<u8>) -> BlockCopyRow {
     BlockCopyRow {
         node: hostname(view, &side.node),
         node_id: side.node.to_string(),
         key: side.key.clone(),
         role: if is_home { "home" } else { "second" }.to_owned(),
-        state: state.to_owned(),
+        state,
         percent,
     }
 }

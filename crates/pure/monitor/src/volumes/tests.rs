@@ -52,7 +52,7 @@ impl Swarm {
     /// `n1` is the home, and has confirmed it.
     fn settled() -> Self {
         let mut swarm = Self::with_copies_on(&["n1"]);
-        assert_eq!(swarm.row().state, "preparing");
+        assert_eq!(swarm.row().state.as_str(), "preparing");
         swarm.mark("n1", 1);
         swarm
     }
@@ -108,11 +108,11 @@ impl Swarm {
 fn a_volume_says_why_its_task_waits() {
     let mut swarm = Swarm::settled();
     let row = swarm.row();
-    assert_eq!((&*row.state, &*row.home, row.bytes, &*row.users[0].name), ("ready", "n1", Some(2048), "db"));
+    assert_eq!((row.state.as_str(), &*row.home, row.bytes, &*row.users[0].name), ("ready", "n1", Some(2048), "db"));
     assert!(!row.failing && row.waiting.is_empty() && row.copies.is_empty(), "{row:?}");
     let waits = |swarm: &Swarm, state: &str, reason: &str| {
         let row = swarm.row();
-        assert_eq!((&*row.state, &row.waiting[..], row.failing), (state, &["db.1".to_owned()][..], true));
+        assert_eq!((row.state.as_str(), &row.waiting[..], row.failing), (state, &["db.1".to_owned()][..], true));
         assert!(row.obstacle.contains(reason), "{row:?}");
         assert_eq!(swarm.alerts(NOW), "volume-waiting/data");
     };
@@ -140,7 +140,7 @@ fn a_move_shows_its_progress_and_then_the_copy_that_it_left() {
     let mut progress = |state| {
         swarm.report("n2", |report| drop(report.arriving.insert("data".into(), Arrival { epoch: 2, state })));
         let row = swarm.row();
-        assert_eq!((&*row.state, row.failing), ("moving", false));
+        assert_eq!((row.state.as_str(), row.failing), ("moving", false));
         row.moving.unwrap().progress
     };
     let expected_pause = Some(Duration::from_secs(3));
@@ -158,8 +158,8 @@ fn a_move_shows_its_progress_and_then_the_copy_that_it_left() {
     let key = swarm.spec().marker(1).key();
     swarm.report("n1", |report| *report = HostVolumes { set_aside: [(key, copy)].into(), ..HostVolumes::default() });
     let row = swarm.row();
-    assert_eq!((&*row.state, &*row.home, row.moving), ("ready", "n2", None));
+    assert_eq!((row.state.as_str(), &*row.home, row.moving), ("ready", "n2", None));
     let [copy] = &row.copies[..] else { panic!("{:?}", row.copies) };
-    assert_eq!((&*copy.node, &*copy.state), ("n1", "set aside"));
+    assert_eq!((&*copy.node, copy.state.as_str()), ("n1", "set aside"));
     assert_eq!(copy.remove_at, NOW.plus(Duration::from_hours(24)).to_string());
 }

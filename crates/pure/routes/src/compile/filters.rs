@@ -30,7 +30,8 @@ impl<'a> Compiler<'a> {
                 }
                 RouteFilter::Middleware { kind, options } => self.read(owner, kind, Options::new(options))?,
                 RouteFilter::RequireTls => {
-                    let port = self.settings.entry_point("https")?.1.address.port();
+                    let port =
+                        self.settings.entry_point("https").map_err(|error| self.missing(error))?.1.address.port();
                     Middleware::Redirect(Redirect::to_scheme("https".to_owned(), Some(port), true))
                 }
                 RouteFilter::BasicAuth { users, realm } => {

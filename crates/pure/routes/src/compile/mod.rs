@@ -12,6 +12,7 @@ mod tests;
 #[cfg(test)]
 mod usual_options;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -21,7 +22,7 @@ use skep_model::proxy::RoutedService;
 use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteFilter, RouteSet};
 use skep_model::{Labels, NetworkId};
 
-use crate::config::{Config, EntryPoint, Problem};
+use crate::config::{Config, EntryPoint, Problem, ProblemKind};
 use crate::middleware::Middleware;
 use crate::options::Options;
 use crate::settings::{Listen, Settings};
@@ -67,6 +68,8 @@ struct Compiler<'a> {
     middlewares: BTreeMap<Key, Result<Vec<Arc<Middleware>>>>,
     /// Swarm services with a label that belongs to no object. It may have been meant to protect any of their routers.
     misspelt: BTreeMap<String, String>,
+    /// The errors that [`Compiler::missing`] has marked.
+    missing_references: RefCell<BTreeSet<String>>,
     depth: usize,
     config: Config,
 }
@@ -88,6 +91,7 @@ pub fn compile<'a>(labels: &Labels, routed: impl IntoIterator<Item = &'a RoutedS
         services: BTreeMap::new(),
         middlewares: BTreeMap::new(),
         misspelt: BTreeMap::new(),
+        missing_references: RefCell::default(),
         depth: 0,
         config: Config::default(),
     };
@@ -137,8 +141,10 @@ pub fn check_definitions(set: &RouteSet) -> Result<BTreeSet<String>> {
     let files = set.files.iter().map(|(part, secret)| (part.name(secret), String::new())).collect();
     let object = RoutedService { routes: Some(Box::new(set.clone())), ..RoutedService::default() };
     let Config { problems, warnings, .. } = compile(&Labels::new(), [&object], &files);
-    let is_about_reference = |text: &str| text.starts_with("there is no ") || text.starts_with("there are no ");
-    match problems.into_iter().find(|problem| !warnings.contains(&problem.text) && !is_about_reference(&problem.text)) {
+    match problems
+        .into_iter()
+        .find(|problem| !warnings.contains(&problem.text) && problem.kind != ProblemKind::MissingReference)
+    {
         Some(problem) => Err(problem.text),
         None => Ok(warnings),
     }
@@ -179,7 +185,17 @@ impl<'a> Compiler<'a> {
     }
 
     fn report(&mut self, owner: Owner<'_>, problems: impl IntoIterator<Item = String>) {
-        self.config.problems.extend(problems.into_iter().map(|text| Problem { owner: name_of(owner), text }));
+        for text in problems {
+            let is_missing = self.missing_references.get_mut().contains(&text);
+            let kind = if is_missing { ProblemKind::MissingReference } else { ProblemKind::Other };
+            self.config.problems.insert(Problem { owner: name_of(owner), text, kind });
+        }
+    }
+
+    /// Marks an error, so that it is reported as a [`ProblemKind::MissingReference`], and returns it.
+    fn missing(&self, error: String) -> String {
+        self.missing_references.borrow_mut().insert(error.clone());
+        error
     }
 
     fn warn(&mut self, owner: Owner<'_>, text: String) {
@@ -233,7 +249,7 @@ impl<'a> Compiler<'a> {
             OBJECT_PROVIDER => {
                 let key = Key { kind, protocol, name: lower.clone() };
                 let missing = || format!("there is no {noun} {reference}; create its object with kubectl");
-                return if self.definitions.contains_key(&key) { Ok(key) } else { Err(missing()) };
+                return if self.definitions.contains_key(&key) { Ok(key) } else { Err(self.missing(missing())) };
             }
             "file" => ["file", "swarm", "docker"],
             "docker" if provider_of(from) == "docker" => ["docker", "swarm", "file"],
@@ -243,7 +259,7 @@ impl<'a> Compiler<'a> {
         let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
         let is_usable = |same: &Vec<Definition<'_>>| is_guest(from) || !same.iter().any(|one| is_guest(one.owner));
         keys.find(|key| self.definitions.get(key).is_some_and(is_usable)).ok_or_else(|| {
-            format!("there is no {noun} {reference}; define it in a label or with `skep settings set proxy.{protocol}.{noun}s.{name}.OPTION=VALUE`")
+            self.missing(format!("there is no {noun} {reference}; define it in a label or with `skep settings set proxy.{protocol}.{noun}s.{name}.OPTION=VALUE`"))
         })
     }
 

@@ -119,7 +119,9 @@ impl<'a> Compiler<'a> {
         }
         names
             .iter()
-            .filter_map(|name| settings.entry_point(name).map_err(|problem| self.report(owner, [problem])).ok())
+            .filter_map(|name| {
+                settings.entry_point(name).map_err(|problem| self.report(owner, [self.missing(problem)])).ok()
+            })
             .collect()
     }
 
@@ -158,7 +160,7 @@ impl<'a> Compiler<'a> {
             tls.options.as_deref().or(inherited.and_then(|it| it.options.as_deref())).unwrap_or(DEFAULT),
         );
         if !self.settings.tls_options.contains_key(&router.tls_options) {
-            return Err(format!("there are no valid settings tls.options.{}", router.tls_options));
+            return Err(self.missing(format!("there are no valid settings tls.options.{}", router.tls_options)));
         }
         let resolving =
             [Some(tls), inherited].into_iter().flatten().find_map(|it| Some((it.resolver.as_ref()?, &it.domains)));

@@ -129,7 +129,7 @@ impl<'a> Compiler<'a> {
             .transports
             .get(&name)
             .cloned()
-            .ok_or_else(|| format!("there are no valid settings http.serverstransports.{name}"))?;
+            .ok_or_else(|| self.missing(format!("there are no valid settings http.serverstransports.{name}")))?;
         let (mut balancer, mut check) = (Balancer::default(), None);
         if key.protocol == "tcp" {
             let version = |it: &mut Options| Ok(it.choice("version", &[("1", 1), ("2", 2)])?.unwrap_or(2));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::stack::ChoreReply;
-use skep_model::overview::StackMember;
+use skep_model::overview::{HealthState, ServiceRowMode, StackMember};
 use skep_model::task::USUAL_STOP;
 
 use crate::api::{Api, PATIENCE, is_temporary, query};
@@ -96,7 +96,7 @@ pub(super) async fn wake(api: &Api, stack: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let (detail, _) = members::with_tasks(api, stack).await?;
-    let asleep = detail.services.into_iter().filter(|member| member.service.health.state == "asleep");
+    let asleep = detail.services.into_iter().filter(|member| member.service.health.state == HealthState::Asleep);
     let services = Vec::from_iter(asleep.map(|member| member.short_name));
     if services.is_empty() || detail.stack.preview_of.is_empty() {
         return Ok(());
@@ -142,16 +142,19 @@ impl Goal {
         waited: Duration,
     ) -> anyhow::Result<bool> {
         let (name, row) = (&member.short_name, &member.service);
-        let state = row.health.state.as_str();
+        let state = &row.health.state;
         if matches!(self, Self::Stopped) {
-            ensure!(matches!(state, "stopping" | "stopped" | "removing"), "another request has started {name} again");
-            return Ok(state != "stopping");
+            ensure!(
+                matches!(state, HealthState::Stopping | HealthState::Stopped | HealthState::Removing),
+                "another request has started {name} again"
+            );
+            return Ok(*state != HealthState::Stopping);
         }
         let is_old = |id: &String| matches!(self, Self::RunningWithout(old) if old.contains(id));
         let mut live = tasks.iter().filter(|task| task.service_id == member.id && !members::has_ended(task));
         let is_awaited = |task| !members::is_finishing(task) || waited < USUAL_STOP;
         let has_old = live.any(|task| is_old(&task.id) && !member.lost_tasks.contains(&task.id) && is_awaited(task));
-        Ok(is_back(row) && (row.mode == "scheduled" || !has_old))
+        Ok(is_back(row) && (row.mode == ServiceRowMode::Scheduled || !has_old))
     }
 }
 

@@ -69,11 +69,11 @@ fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
     assert_eq!(swarm.row().backup, None);
     swarm.start_backup("first");
     let progress = JobProgress { files: 1, awaits_target: false, bytes: 1024, total_bytes: Some(2048) };
-    assert_eq!(swarm.report_job("first", JobState::Preparing(progress)).unwrap().state, "running");
+    assert_eq!(swarm.report_job("first", JobState::Preparing(progress)).unwrap().state.as_str(), "running");
     assert_eq!(swarm.row().job.unwrap().progress, "uploading ahead of the pause, 1 KiB of 2 KiB");
 
     let run = swarm.report_job("first", JobState::Failed("the target is full".into())).unwrap();
-    assert_eq!((&*run.state, run.ended_at.is_empty()), ("failed", false));
+    assert_eq!((run.state.as_str(), run.ended_at.is_empty()), ("failed", false));
     assert!(run.jobs.iter().any(|job| job.volume == "data" && job.error.contains("is full")), "{run:?}");
     assert!(swarm.alerts_about_data(NOW).contains("backup-failed/data"), "{}", swarm.alerts_about_data(NOW));
     assert_eq!(swarm.row().job, None);
@@ -82,7 +82,7 @@ fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
     let job = swarm.report_job("second", saved(swarm.view())).unwrap().jobs.pop().unwrap();
     assert_eq!(job.progress, "saved as snapshot 01234567 (2 KiB, 1 KiB added, paused for under a second)");
     assert!(!swarm.alerts_about_data(NOW).contains("/data"), "{}", swarm.alerts_about_data(NOW));
-    assert_eq!(swarm.row().backup.unwrap().state, "ok");
+    assert_eq!(swarm.row().backup.unwrap().state.as_str(), "ok");
 
     let upkeep = swarm.row().job.unwrap();
     swarm.report_job(&upkeep.run_id, JobState::Failed("a pack is damaged".into()));
@@ -94,7 +94,7 @@ fn a_backup_is_overdue_when_it_is_late_and_when_it_has_no_target() {
     let mut swarm = Swarm::settled();
     swarm.label("skep.backup", "@every 1h");
     assert_eq!(
-        (&*swarm.alerts_about_data(NOW), &*swarm.row().backup.unwrap().state),
+        (&*swarm.alerts_about_data(NOW), swarm.row().backup.unwrap().state.as_str()),
         ("backup-overdue/data", "no-target")
     );
     swarm.set_target(Some("@every 1h"));

@@ -61,12 +61,12 @@ impl Swarm {
 #[test]
 fn copies_are_in_sync_only_on_the_word_of_a_node_that_is_up() {
     let mut swarm = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0));
-    assert_eq!((&*swarm.row().replication.unwrap().state, &*swarm.alerts(NOW)), ("in-sync", ""));
+    assert_eq!((swarm.row().replication.unwrap().state.as_str(), &*swarm.alerts(NOW)), ("in-sync", ""));
     for (node, state, valid) in [("n2", "in-sync", 2), ("n1", "unknown", 0)] {
         let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
         swarm.force(Change::SetNodeStatus { node_id: id(node), status });
         let row = swarm.row().replication.unwrap();
-        assert_eq!((&*row.state, row.valid_copies, row.failing), (state, valid, true));
+        assert_eq!((row.state.as_str(), row.valid_copies, row.failing), (state, valid, true));
         assert!(row.summary.contains(&format!("{node} is down")), "{row:?}");
     }
 }
@@ -86,7 +86,7 @@ fn a_second_copy_is_failing_only_after_it_has_been_connected() {
         let mut copy = block_copy(DiskState::UpToDate, PeerLink::Off);
         copy.note.connected_in = connected_in;
         let row = Swarm::paired(PairPhase::Alone, &copy).row().replication.unwrap();
-        assert_eq!((&*row.state, row.failing, row.valid_copies), (state, is_failing, 1));
+        assert_eq!((row.state.as_str(), row.failing, row.valid_copies), (state, is_failing, 1));
     }
 }
 
@@ -96,7 +96,7 @@ fn a_service_on_a_frozen_volume_is_not_green() {
     copy.device.as_mut().unwrap().is_frozen = true;
     let swarm = Swarm::paired(PairPhase::InSync, &copy);
     let health = crate::services::service_rows(swarm.view(), NOW).remove(0).1.health;
-    assert_eq!(health.state, "frozen");
+    assert_eq!(health.state.as_str(), "frozen");
     assert!(health.summary.contains("is frozen on n1"), "{health:?}");
     assert_eq!(swarm.alerts(NOW), "volume-copies/data volume-waiting/data");
 }
@@ -106,7 +106,7 @@ fn a_report_to_an_earlier_leader_is_not_shown_as_in_sync() {
     let mut swarm = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0));
     let status = NodeStatus { state: NodeState::Unknown, ..NodeStatus::default() };
     swarm.force(Change::SetNodeStatus { node_id: id("n1"), status });
-    assert_eq!((&*swarm.row().replication.unwrap().state, &*swarm.alerts(NOW)), ("unknown", ""));
+    assert_eq!((swarm.row().replication.unwrap().state.as_str(), &*swarm.alerts(NOW)), ("unknown", ""));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn nobody_is_told_to_switch_off_the_only_whole_copy() {
 #[test]
 fn a_copy_without_a_connection_is_not_catching_up() {
     let swarm = Swarm::paired(PairPhase::CatchingUp, &block_copy(DiskState::UpToDate, PeerLink::Connecting));
-    assert_eq!(swarm.row().replication.unwrap().state, "alone");
+    assert_eq!(swarm.row().replication.unwrap().state.as_str(), "alone");
     assert_eq!(swarm.alerts(NOW), "volume-copies/data");
 }
 
@@ -135,5 +135,5 @@ fn a_copy_without_a_connection_is_not_catching_up() {
 fn no_copies_are_shown_as_in_sync_without_a_leader() {
     let mut row = Swarm::paired(PairPhase::InSync, &connected(DiskState::UpToDate, 0)).row();
     crate::leaderless::doubt_volume(&mut row);
-    assert!(row.replication.is_some_and(|copies| copies.failing && copies.state == "unknown"));
+    assert!(row.replication.is_some_and(|copies| copies.failing && copies.state.as_str() == "unknown"));
 }
