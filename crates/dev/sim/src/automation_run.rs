@@ -20,7 +20,7 @@ use crate::dice::Dice;
 use crate::log::Crash;
 use crate::run::{Options, Outcome, settle};
 use crate::trace::Detail;
-use crate::world::client::{self, Wish, update_config};
+use crate::world::client::{self, UserRequest, update_config};
 use crate::world::faults::{Fault, any_fault};
 use crate::world::{Setup, World};
 
@@ -106,7 +106,7 @@ fn reserving(cores: i64, mut spec: ServiceSpec) -> ServiceSpec {
 
 impl World {
     fn create(&mut self, spec: ServiceSpec) {
-        self.ask_leader(Wish::Create { name: spec.name.clone(), spec: Box::new(spec) });
+        self.ask_leader(UserRequest::Create { name: spec.name.clone(), spec: Box::new(spec) });
     }
 
     fn newest_view(&self) -> View {
@@ -118,14 +118,14 @@ impl World {
 fn storm(world: &mut World, dice: &mut Dice) {
     world.calm = false;
     let end = world.now + dice.millis(15_000, 35_000);
-    let (wish_gap, fault_gap) = (dice.millis(300, 1_500), dice.millis(1_500, 8_000));
-    let mut next_wish = world.now;
+    let (request_gap, fault_gap) = (dice.millis(300, 1_500), dice.millis(1_500, 8_000));
+    let mut next_request = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap);
     while world.now < end && world.violation.is_none() {
-        world.run_until(next_wish.min(next_fault).min(end));
-        if world.now >= next_wish {
+        world.run_until(next_request.min(next_fault).min(end));
+        if world.now >= next_request {
             change_anything(world, dice);
-            next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
+            next_request = world.now + dice.between(Duration::ZERO, request_gap * 2);
         }
         if world.now >= next_fault {
             let fault = match (world.leading_host(), dice.below(10)) {
@@ -144,23 +144,23 @@ fn change_anything(world: &mut World, dice: &mut Dice) {
     let (name, _, _, labels) = SERVICES[dice.below(SERVICES.len())];
     let is_scheduled = labels.iter().any(|(key, _)| *key == cron::LABEL);
     let (name, scaled) = (name.to_owned(), SCALED[dice.below(SCALED.len())]);
-    let wish = match dice.below(20) {
+    let requested = match dice.below(20) {
         0..4 => return world.set_demand(scaled, [0.0, 5.0, 25.0, 300.0][dice.below(4)]),
         4..6 => return drop(world.automation.push(FOLLOWED_TAG, dice.percent(40))),
-        6 => Wish::Promote { name: scaled.to_owned() },
-        7 => Wish::Image { name: "web".into(), image: format!("faulty:{}", dice.below(1000)) },
+        6 => UserRequest::Promote { name: scaled.to_owned() },
+        7 => UserRequest::Image { name: "web".into(), image: format!("faulty:{}", dice.below(1000)) },
         8 => {
             let availability = if dice.percent(50) { Availability::Drain } else { Availability::Active };
-            Wish::Availability { host: HostId(dice.below(world.hosts.len())), availability }
+            UserRequest::Availability { host: HostId(dice.below(world.hosts.len())), availability }
         }
-        9..12 => Wish::Label { name, label: labels[0].0, value: dice.percent(50).then_some(labels[0].1) },
-        12..15 => Wish::Scale { name, replicas: dice.below(5) as u64 },
-        15 => Wish::Rollback { name },
-        _ if is_scheduled => Wish::RunNow { name },
-        _ => Wish::Image { name, image: client::image(dice) },
+        9..12 => UserRequest::Label { name, label: labels[0].0, value: dice.percent(50).then_some(labels[0].1) },
+        12..15 => UserRequest::Scale { name, replicas: dice.below(5) as u64 },
+        15 => UserRequest::Rollback { name },
+        _ if is_scheduled => UserRequest::RunNow { name },
+        _ => UserRequest::Image { name, image: client::image(dice) },
     };
     let host = dice.pick(&world.all_managers()).copied().unwrap_or(HostId(0));
-    world.wish(host, wish);
+    world.requested(host, requested);
 }
 
 /// Ends the faults and the drains, and makes the load steady.
@@ -169,7 +169,7 @@ fn calm_down(world: &mut World) {
     SCALED.iter().for_each(|name| world.set_demand(name, LAST_DEMAND.0));
     world.run_for(6 * SECOND);
     for host in world.all_hosts() {
-        world.ask_leader(Wish::Availability { host, availability: Availability::Active });
+        world.ask_leader(UserRequest::Availability { host, availability: Availability::Active });
     }
 }
 
@@ -182,7 +182,7 @@ fn come_to_rest(world: &mut World) {
     for _ in 0..MAX_RESTLESS {
         for service in world.newest_view().services() {
             if service.spec.labels.get(cron::LABEL).is_some_and(|schedule| schedule != "off") {
-                world.ask_leader(Wish::Label {
+                world.ask_leader(UserRequest::Label {
                     name: service.spec.name.clone(),
                     label: cron::LABEL,
                     value: Some("off"),

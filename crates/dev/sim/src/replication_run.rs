@@ -19,7 +19,7 @@ use crate::log::{Crash, Disk};
 use crate::node_ids::host_of;
 use crate::run::{Options, Outcome, settle_within};
 use crate::trace::Detail;
-use crate::world::client::{Wish, spec};
+use crate::world::client::{UserRequest, spec};
 use crate::world::faults::{Fault, any_fault};
 use crate::world::storage::{Kind, SHARES_LABEL};
 use crate::world::volume_load::any_ambush;
@@ -54,7 +54,7 @@ pub fn run_replication(options: Options) -> Outcome {
     world.run_for(LAST_REQUESTS);
     remove_former_nodes(&mut world);
     for host in keepers(&world) {
-        world.ask_leader(Wish::Availability { host, availability: Availability::Active });
+        world.ask_leader(UserRequest::Availability { host, availability: Availability::Active });
     }
     world.ask_leader(create(&database));
     settle_within(&mut world, BOUND);
@@ -73,7 +73,7 @@ fn begin(Options { seed, log, trace }: Options, managers: usize, agents: usize) 
     keepers(&world).into_iter().for_each(|host| world.install_drbd(host));
     world.run_for(2 * SECOND);
     if managers == 1 {
-        world.ask_leader(Wish::Availability { host: HostId(0), availability: Availability::Drain });
+        world.ask_leader(UserRequest::Availability { host: HostId(0), availability: Availability::Drain });
     }
     world.run_for(SECOND);
     world
@@ -86,7 +86,7 @@ fn remove_former_nodes(world: &mut World) {
         |old: &NodeId| view.nodes().any(|new| host_of(&new.id) == host_of(old) && !view.is_down(&new.id));
     let former = view.nodes().map(|node| node.id.clone()).filter(|node| view.is_down(node) && has_successor(node));
     for node in former {
-        world.ask_leader(Wish::RemoveFormerNode { node });
+        world.ask_leader(UserRequest::RemoveFormerNode { node });
     }
 }
 
@@ -104,8 +104,8 @@ fn database(volumes: &[&str], labels: &[(&str, &str)]) -> ServiceSpec {
     spec
 }
 
-fn create(spec: &ServiceSpec) -> Wish {
-    Wish::Create { name: spec.name.clone(), spec: Box::new(spec.clone()) }
+fn create(spec: &ServiceSpec) -> UserRequest {
+    UserRequest::Create { name: spec.name.clone(), spec: Box::new(spec.clone()) }
 }
 
 fn pairs(world: &World) -> Vec<Pair> {
@@ -174,29 +174,29 @@ fn mend(world: &mut World) {
 /// Most of these requests are refused, because the volume is well.
 fn replace_data(world: &mut World, database: &ServiceSpec, dice: &mut Dice) {
     let Some(name) = dice.pick(&database.task.container.mounts).map(|mount| mount.source.clone()) else { return };
-    let wish = match dice.below(10) {
-        0..5 => world.volumes.newest_view().and_then(|view| world.any_backup_wish(&view)),
-        5 => Some(Wish::Volume { name, action: VolumeAction::Undo }),
-        _ => dice.pick(&holders(world)).map(|host| Wish::Volume { name, action: VolumeAction::Promote(*host) }),
+    let requested = match dice.below(10) {
+        0..5 => world.volumes.newest_view().and_then(|view| world.any_backup_request(&view)),
+        5 => Some(UserRequest::Volume { name, action: VolumeAction::Undo }),
+        _ => dice.pick(&holders(world)).map(|host| UserRequest::Volume { name, action: VolumeAction::Promote(*host) }),
     };
-    wish.into_iter().for_each(|wish| world.ask_leader(wish));
+    requested.into_iter().for_each(|requested| world.ask_leader(requested));
 }
 
 fn act_as_user(world: &mut World, database: &ServiceSpec, dice: &mut Dice) {
     let Some(&host) = dice.pick(&keepers(world)) else { return };
     let Some(name) = dice.pick(&database.task.container.mounts).map(|mount| mount.source.clone()) else { return };
-    let label = |label, value| Wish::Label { name: SERVICE.to_owned(), label, value };
+    let label = |label, value| UserRequest::Label { name: SERVICE.to_owned(), label, value };
     let has_service = world.volumes.newest_view().is_some_and(|view| view.find_service(SERVICE).is_ok());
-    let wish = match dice.below(100) {
+    let requested = match dice.below(100) {
         _ if !has_service => {
             world.remove_any_volume(holders(world).first().copied().unwrap_or(host));
             create(database)
         }
         0..60 if pairs(world).is_empty() => label(COPIES_LABEL, Some("2")),
-        0..15 => Wish::Availability { host, availability: Availability::Drain },
-        15..35 => Wish::Availability { host, availability: Availability::Active },
-        35..41 => Wish::Leave { host },
-        41..60 => Wish::Volume { name, action: VolumeAction::Move(host) },
+        0..15 => UserRequest::Availability { host, availability: Availability::Drain },
+        15..35 => UserRequest::Availability { host, availability: Availability::Active },
+        35..41 => UserRequest::Leave { host },
+        41..60 => UserRequest::Volume { name, action: VolumeAction::Move(host) },
         60..68 => label(COPIES_LABEL, Some("1")),
         68..72 => label(COPIES_LABEL, Some("2")),
         72..78 => label(MIN_COPIES_LABEL, dice.percent(50).then_some("2")),
@@ -205,10 +205,10 @@ fn act_as_user(world: &mut World, database: &ServiceSpec, dice: &mut Dice) {
             world.volumes.blocks.used_bytes = 3 << 29;
             return;
         }
-        90..95 => Wish::Image { name: SERVICE.to_owned(), image: format!("stubborn:{}", dice.below(1000)) },
-        _ => Wish::Remove { name: SERVICE.to_owned() },
+        90..95 => UserRequest::Image { name: SERVICE.to_owned(), image: format!("stubborn:{}", dice.below(1000)) },
+        _ => UserRequest::Remove { name: SERVICE.to_owned() },
     };
-    world.ask_leader(wish);
+    world.ask_leader(requested);
 }
 
 /// Most faults are aimed at a host with a copy.

@@ -9,7 +9,7 @@ use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;
 use crate::world::care::give_any_care;
-use crate::world::client::{Wish, any_wish};
+use crate::world::client::{UserRequest, any_request};
 use crate::world::faults::{Fault, any_fault};
 use crate::world::places::container;
 use crate::world::storage::SHARES_LABEL;
@@ -104,39 +104,39 @@ fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool, has_backups: boo
     // Some storms outlast the failover delay several times.
     let longest_ms = if dice.percent(20) { 45_000 } else { 20_000 };
     let end = world.now + dice.millis(5_000, longest_ms);
-    let (wish_gap, fault_gap) = (dice.millis(100, 1_500), dice.millis(200, 4_000));
+    let (request_gap, fault_gap) = (dice.millis(100, 1_500), dice.millis(200, 4_000));
     // It takes several requests to make a volume move.
-    let wish_gap = if has_volumes { wish_gap * 2 / 3 } else { wish_gap };
-    let mut next_wish = world.now;
+    let request_gap = if has_volumes { request_gap * 2 / 3 } else { request_gap };
+    let mut next_request = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap * 2);
     while world.now < end && world.violation.is_none() {
-        world.run_until(next_wish.min(next_fault).min(end));
-        if world.now >= next_wish {
+        world.run_until(next_request.min(next_fault).min(end));
+        if world.now >= next_request {
             let managers = world.all_managers();
             let host = world.dice.client.pick(&managers).copied().unwrap_or(HostId(0));
             let view = world.log.view(host);
-            let mut wish = match has_volumes && world.volumes.dice.percent(65) {
-                true => world.any_volume_wish(&view),
-                false => any_wish(&view, world.hosts.len(), &mut world.dice.client),
+            let mut requested = match has_volumes && world.volumes.dice.percent(65) {
+                true => world.any_volume_request(&view),
+                false => any_request(&view, world.hosts.len(), &mut world.dice.client),
             };
             if has_backups
-                && let Wish::Create { spec, .. } = &mut wish
+                && let UserRequest::Create { spec, .. } = &mut requested
                 && spec.labels.contains_key(SHARES_LABEL)
             {
                 give_any_care(spec, &mut world.volumes.dice);
             }
-            world.wish(host, wish);
+            world.requested(host, requested);
             if has_backups
                 && world.volumes.dice.percent(60)
-                && let Some(wish) = world.any_backup_wish(&view)
+                && let Some(requested) = world.any_backup_request(&view)
             {
-                world.wish(host, wish);
+                world.requested(host, requested);
             }
-            if let Some(wish) = world.chores.any_wish(&view) {
-                world.wish(host, wish);
+            if let Some(requested) = world.chores.any_request(&view) {
+                world.requested(host, requested);
             }
             toggle(world, &view);
-            next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
+            next_request = world.now + dice.between(Duration::ZERO, request_gap * 2);
         }
         if world.now >= next_fault {
             if has_backups && world.volumes.dice.percent(60) {

@@ -45,7 +45,7 @@ use crate::run::settle;
 use crate::trace::Detail;
 use crate::world::backup_requests::BackupAction;
 use crate::world::care::Care;
-use crate::world::client::{Wish, spec};
+use crate::world::client::{UserRequest, spec};
 use crate::world::faults::Fault;
 use crate::world::stack_requests::{Release, StackAction};
 use crate::world::storage::{Kind, pin};
@@ -111,13 +111,13 @@ fn host(world: &World, word: &str) -> Result<HostId, String> {
 }
 
 /// Sends a user's request to the last manager that is up and knows a leader.
-fn wish(world: &mut World, wish: Wish) -> Result<(), String> {
+fn requested(world: &mut World, requested: UserRequest) -> Result<(), String> {
     let serves = |h: &HostId| {
         let up = world.hosts[h.0].daemon.as_ref().is_some_and(|d| !d.log_stopped);
         up && world.log.leader(*h).is_some_and(|leader| world.net.reaches(*h, leader))
     };
     let last = world.all_managers().into_iter().rfind(serves);
-    world.wish(last.ok_or("no manager serves")?, wish);
+    world.requested(last.ok_or("no manager serves")?, requested);
     Ok(())
 }
 
@@ -134,7 +134,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         }
         ["deploy", ref images @ ..] => {
             let release = Box::new(release(images)?);
-            return wish(world, Wish::Stack(StackAction::Deploy { release, is_undisturbed: false }));
+            return requested(world, UserRequest::Stack(StackAction::Deploy { release, is_undisturbed: false }));
         }
         ["calm"] => {
             world.make_calm();
@@ -142,35 +142,40 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         }
         ["create", service, ref rest @ ..] => {
             let spec = Box::new(service_spec(world, service, rest)?);
-            return wish(world, Wish::Create { name: name(service), spec });
+            return requested(world, UserRequest::Create { name: name(service), spec });
         }
         ["scale", service, replicas] => {
-            return wish(world, Wish::Scale { name: name(service), replicas: number(replicas)? });
+            return requested(world, UserRequest::Scale { name: name(service), replicas: number(replicas)? });
         }
-        ["update", service, image] => return wish(world, Wish::Image { name: name(service), image: name(image) }),
-        ["rollback", service] => return wish(world, Wish::Rollback { name: name(service) }),
+        ["update", service, image] => {
+            return requested(world, UserRequest::Image { name: name(service), image: name(image) });
+        }
+        ["rollback", service] => return requested(world, UserRequest::Rollback { name: name(service) }),
         ["constrain", service, constraint] => {
-            return wish(world, Wish::Constrain { name: name(service), constraints: vec![name(constraint)] });
+            return requested(
+                world,
+                UserRequest::Constrain { name: name(service), constraints: vec![name(constraint)] },
+            );
         }
         ["move", volume, node] => {
             let action = VolumeAction::Move(host(world, node)?);
-            return wish(world, Wish::Volume { name: name(volume), action });
+            return requested(world, UserRequest::Volume { name: name(volume), action });
         }
         ["promote-standby", volume] => {
-            return wish(world, Wish::Volume { name: name(volume), action: VolumeAction::PromoteStandby });
+            return requested(world, UserRequest::Volume { name: name(volume), action: VolumeAction::PromoteStandby });
         }
         ["target", folder, ref rest @ ..] if matches!(rest, [] | ["scheduled"]) => {
             let action = BackupAction::SetTarget { folder: name(folder), has_schedule: !rest.is_empty() };
-            return wish(world, Wish::Backups(action));
+            return requested(world, UserRequest::Backups(action));
         }
         [word @ ("target-down" | "target-up")] => world.fault(Fault::Target { is_down: word == "target-down" }),
-        ["back-up"] => return wish(world, Wish::Backups(BackupAction::BackUp(Selection::All))),
+        ["back-up"] => return requested(world, UserRequest::Backups(BackupAction::BackUp(Selection::All))),
         ["restore", ref rest @ ..] if rest.len() < 2 => {
             let node = rest.first().map(|node| host(world, node)).transpose()?;
             let action = BackupAction::Restore { selection: Selection::All, snapshot: None, node };
-            return wish(world, Wish::Backups(action));
+            return requested(world, UserRequest::Backups(action));
         }
-        ["cancel", volume] => return wish(world, Wish::Backups(BackupAction::Cancel(name(volume)))),
+        ["cancel", volume] => return requested(world, UserRequest::Backups(BackupAction::Cancel(name(volume)))),
         ["ambush", stage, victim, ref blow @ ..] => world.ambush = Some(ambush(stage, victim, blow)?),
         ["no-room", node] => {
             let host = host(world, node)?;
@@ -178,7 +183,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         }
         ["trouble", percent] => world.fault(Fault::Engine { trouble: number(percent)? }),
         ["next-day"] => world.fault(Fault::NextDay),
-        ["remove", service] => return wish(world, Wish::Remove { name: name(service) }),
+        ["remove", service] => return requested(world, UserRequest::Remove { name: name(service) }),
         [word @ ("drain" | "pause" | "activate"), node] => {
             let availability = match word {
                 "drain" => Availability::Drain,
@@ -186,12 +191,12 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
                 _ => Availability::Active,
             };
             let host = host(world, node)?;
-            return wish(world, Wish::Availability { host, availability });
+            return requested(world, UserRequest::Availability { host, availability });
         }
         [word @ ("promote" | "demote"), node] => {
             let role = if word == "promote" { Role::Manager } else { Role::Worker };
             let host = host(world, node)?;
-            return wish(world, Wish::Role { host, role });
+            return requested(world, UserRequest::Role { host, role });
         }
         ["leave", node] => {
             let host = host(world, node)?;
@@ -199,7 +204,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         }
         ["remove-node", node] => {
             let host = host(world, node)?;
-            return wish(world, Wish::RemoveNode { host, force: true });
+            return requested(world, UserRequest::RemoveNode { host, force: true });
         }
         ["crash", node, back] => {
             let (host, back_after) = (host(world, node)?, time(back)?);

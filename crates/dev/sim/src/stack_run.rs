@@ -10,7 +10,7 @@ use crate::dice::Dice;
 use crate::log::Crash;
 use crate::run::{Options, Outcome, settle};
 use crate::trace::Detail;
-use crate::world::client::Wish;
+use crate::world::client::UserRequest;
 use crate::world::faults::{Fault, any_fault};
 use crate::world::invariants::STACK;
 use crate::world::stack_requests::{Release, StackAction};
@@ -33,7 +33,7 @@ pub fn run_stacks(options: Options) -> Outcome {
     world.make_calm();
     settle(&mut world);
     for host in world.all_hosts() {
-        world.ask_leader(Wish::Availability { host, availability: Availability::Active });
+        world.ask_leader(UserRequest::Availability { host, availability: Availability::Active });
     }
     settle(&mut world);
     deploy_undisturbed(&mut world, &release.changed(false, &mut dice));
@@ -42,7 +42,10 @@ pub fn run_stacks(options: Options) -> Outcome {
 
 /// Deploys a good release in a calm world, and checks that it runs.
 fn deploy_undisturbed(world: &mut World, release: &Release) {
-    world.ask_leader(Wish::Stack(StackAction::Deploy { release: Box::new(release.clone()), is_undisturbed: true }));
+    world.ask_leader(UserRequest::Stack(StackAction::Deploy {
+        release: Box::new(release.clone()),
+        is_undisturbed: true,
+    }));
     settle(world);
     let view = world.log.view(world.leading_host().unwrap_or(HostId(0)));
     let ending = view
@@ -69,20 +72,23 @@ fn deploy_undisturbed(world: &mut World, release: &Release) {
 fn storm(world: &mut World, release: &mut Release, dice: &mut Dice) {
     world.calm = false;
     let end = world.now + dice.millis(10_000, 30_000);
-    let wish_gap = dice.millis(500, 6_000);
+    let request_gap = dice.millis(500, 6_000);
     let fault_gap = dice.millis(1_000, 8_000);
-    let mut next_wish = world.now;
+    let mut next_request = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap);
     while world.now < end && world.violation.is_none() {
-        world.run_until(next_wish.min(next_fault).min(end));
-        if world.now >= next_wish {
+        world.run_until(next_request.min(next_fault).min(end));
+        if world.now >= next_request {
             let host = dice.pick(&world.all_managers()).copied().unwrap_or(HostId(0));
-            world.wish(host, Wish::Stack(StackAction::any(release, dice)));
+            world.requested(host, UserRequest::Stack(StackAction::any(release, dice)));
             if dice.percent(15) {
                 let availability = if dice.percent(60) { Availability::Drain } else { Availability::Active };
-                world.wish(host, Wish::Availability { host: HostId(dice.below(world.hosts.len())), availability });
+                world.requested(
+                    host,
+                    UserRequest::Availability { host: HostId(dice.below(world.hosts.len())), availability },
+                );
             }
-            next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
+            next_request = world.now + dice.between(Duration::ZERO, request_gap * 2);
         }
         if world.now >= next_fault {
             let fault = match world.leading_host().filter(|_| dice.percent(40)) {

@@ -18,7 +18,7 @@ use crate::dice::Dice;
 use crate::log::Crash;
 use crate::run::{Options, Outcome, settle_within};
 use crate::trace::Detail;
-use crate::world::client::{Wish, words};
+use crate::world::client::{UserRequest, words};
 use crate::world::faults::{Fault, any_fault};
 use crate::world::kubectl::Kubectl;
 use crate::world::volume_load::any_ambush;
@@ -41,7 +41,7 @@ pub fn run_workloads(options: Options) -> Outcome {
     world.run_for(LAST_REQUESTS);
     remove_lost_nodes(&mut world);
     for host in world.all_hosts() {
-        world.ask_leader(Wish::Availability { host, availability: Availability::Active });
+        world.ask_leader(UserRequest::Availability { host, availability: Availability::Active });
     }
     workloads.iter_mut().for_each(manifests::release);
     // The first round takes the finalizers away, and the second makes again what they have held.
@@ -62,7 +62,7 @@ fn begin(options: Options, workloads: &[Value], dice: &mut Dice) -> World {
     let trace = trace.then_some(Detail::Step);
     let mut world = World::new(&Setup { seed, managers, agents, trace, log, has_chores: false });
     world.run_for(2 * SECOND);
-    world.ask_leader(Wish::Kubectl(Kubectl::SwitchOn));
+    world.ask_leader(UserRequest::Kubectl(Kubectl::SwitchOn));
     world.run_for(SECOND);
     apply_all(&mut world, &manifests::groundwork());
     apply_all(&mut world, workloads);
@@ -76,14 +76,14 @@ fn leaders_view(world: &World) -> View {
 /// Sends each object twice, as the server repeats a write that the leader's has overtaken.
 fn apply_all(world: &mut World, objects: &[Value]) {
     for object in objects.iter().chain(objects) {
-        world.ask_leader(Wish::Kubectl(Kubectl::Apply(object.clone())));
+        world.ask_leader(UserRequest::Kubectl(Kubectl::Apply(object.clone())));
         world.run_for(SECOND / 5);
     }
 }
 
 fn sweep(world: &mut World) {
     if let Some(host) = world.leading_host() {
-        world.wish(host, Wish::Kubectl(Kubectl::Sweep));
+        world.requested(host, UserRequest::Kubectl(Kubectl::Sweep));
     }
 }
 
@@ -105,7 +105,7 @@ fn remove_lost_nodes(world: &mut World) {
     for node in list(world, "nodes") {
         if !world.hosts.iter().any(|host| node["status"]["nodeInfo"]["machineID"] == host.node_id.as_str()) {
             // This is `--force`, which the home of a volume needs.
-            world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: node, grace_seconds: Some(0) }));
+            world.ask_leader(UserRequest::Kubectl(Kubectl::Delete { object: node, grace_seconds: Some(0) }));
             world.run_for(SECOND);
         }
     }
@@ -119,20 +119,20 @@ fn list(world: &World, plural: &str) -> Vec<Value> {
 fn storm(world: &mut World, workloads: &mut [Value], dice: &mut Dice) {
     world.calm = false;
     let end = world.now + dice.millis(15_000, 45_000);
-    let wish_gap = dice.millis(200, 1_500);
+    let request_gap = dice.millis(200, 1_500);
     let fault_gap = dice.millis(1_000, 8_000);
-    let mut next_wish = world.now;
+    let mut next_request = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap);
     while world.now < end && world.violation.is_none() {
-        world.run_until(next_wish.min(next_fault).min(end));
+        world.run_until(next_request.min(next_fault).min(end));
         sweep(world);
-        if world.now >= next_wish {
+        if world.now >= next_request {
             let host = dice.pick(&world.all_managers()).copied().unwrap_or(HostId(0));
-            if let Some(wish) = any_wish(world, workloads, dice) {
-                world.tell(Detail::Story, format!("a user asks {host}: {}", words(&wish)));
-                world.wish(host, wish);
+            if let Some(requested) = any_request(world, workloads, dice) {
+                world.tell(Detail::Story, format!("a user asks {host}: {}", words(&requested)));
+                world.requested(host, requested);
             }
-            next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
+            next_request = world.now + dice.between(Duration::ZERO, request_gap * 2);
         }
         if world.now >= next_fault {
             world.ambush = Some(any_ambush(&Stage::OF_MOVES, dice));
@@ -151,16 +151,16 @@ fn storm(world: &mut World, workloads: &mut [Value], dice: &mut Dice) {
     }
 }
 
-fn any_wish(world: &World, workloads: &mut [Value], dice: &mut Dice) -> Option<Wish> {
+fn any_request(world: &World, workloads: &mut [Value], dice: &mut Dice) -> Option<UserRequest> {
     let workload = &mut workloads[dice.below(workloads.len())];
-    Some(Wish::Kubectl(match dice.below(20) {
+    Some(UserRequest::Kubectl(match dice.below(20) {
         0..3 => {
             let choices = [Availability::Active, Availability::Active, Availability::Pause, Availability::Drain];
             let availability = *dice.pick(&choices)?;
-            return Some(Wish::Availability { host: HostId(dice.below(world.hosts.len())), availability });
+            return Some(UserRequest::Availability { host: HostId(dice.below(world.hosts.len())), availability });
         }
         3..7 => any_end_of_a_pod(world, dice)?,
-        8 if dice.percent(50) => return Some(Wish::Leave { host: HostId(dice.below(world.hosts.len())) }),
+        8 if dice.percent(50) => return Some(UserRequest::Leave { host: HostId(dice.below(world.hosts.len())) }),
         7 | 9 => {
             Kubectl::Cascade { workload: workload.clone(), policy: dice.pick(&["Background", "Foreground", "Orphan"])? }
         }

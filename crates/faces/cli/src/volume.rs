@@ -193,7 +193,7 @@ impl VolumeCommand {
 }
 
 /// A change that gives data up.
-pub(crate) enum Sacrifice {
+pub(crate) enum DestructiveCommand {
     /// An empty `node` stands for that of the standby.
     Promote {
         node: String,
@@ -259,25 +259,27 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
             Ok(())
         }
         VolumeCommand::Promote { volume, node, copy, consent } => {
-            with_consent(api, &volume, &Sacrifice::Promote { node: node.unwrap_or_default(), copy }, &consent).await
+            with_consent(api, &volume, &DestructiveCommand::Promote { node: node.unwrap_or_default(), copy }, &consent)
+                .await
         }
         VolumeCommand::History { volume, list } => history::print(api, &volume, list).await,
         VolumeCommand::Undo(arguments) => undo::run(api, arguments).await,
         VolumeCommand::Purge { volume, copy, consent } => {
-            with_consent(api, &volume, &Sacrifice::Purge { copy }, &consent).await?;
+            with_consent(api, &volume, &DestructiveCommand::Purge { copy }, &consent).await?;
             undo::await_purge(api, &volume).await
         }
         VolumeCommand::Rm { volumes, consent } => {
             for volume in &volumes {
                 let is_used = !api.get::<VolumeRow>(&path(volume)).await?.users.is_empty();
                 anyhow::ensure!(!is_used, "a service mounts {volume}: deploy without it, or remove its stack first");
-                with_consent(api, volume, &Sacrifice::Forget, &consent).await?;
+                with_consent(api, volume, &DestructiveCommand::Forget, &consent).await?;
             }
             Ok(())
         }
         VolumeCommand::Forget { volume, node, copy, consent } => {
-            let sacrifice = node.map_or(Sacrifice::Forget, |node| Sacrifice::Discard { node, copy });
-            with_consent(api, &volume, &sacrifice, &consent).await
+            let destructive_command =
+                node.map_or(DestructiveCommand::Forget, |node| DestructiveCommand::Discard { node, copy });
+            with_consent(api, &volume, &destructive_command, &consent).await
         }
     }
 }
@@ -304,7 +306,7 @@ pub(crate) async fn cancel(api: &Api, volume: &str) -> anyhow::Result<Vec<String
     Ok(post(api, volume, "cancel", &()).await?.consequences)
 }
 
-impl Sacrifice {
+impl DestructiveCommand {
     /// Returns the consequences, in sentences that are safe for a terminal.
     pub(crate) async fn submit(&self, api: &Api, volume: &str, dry_run: bool) -> anyhow::Result<Vec<String>> {
         let about = |node: &str, copy: &Option<String>| CopyRequest {
@@ -325,11 +327,16 @@ impl Sacrifice {
     }
 }
 
-async fn with_consent(api: &Api, volume: &str, sacrifice: &Sacrifice, consent: &Consent) -> anyhow::Result<()> {
-    consent::explain(&sacrifice.submit(api, volume, !consent.force).await?);
+async fn with_consent(
+    api: &Api,
+    volume: &str,
+    destructive_command: &DestructiveCommand,
+    consent: &Consent,
+) -> anyhow::Result<()> {
+    consent::explain(&destructive_command.submit(api, volume, !consent.force).await?);
     if !consent.force {
         consent::ask()?;
-        sacrifice.submit(api, volume, false).await?;
+        destructive_command.submit(api, volume, false).await?;
     }
     println!("{volume}");
     Ok(())

@@ -2,11 +2,11 @@
 //! input, and decides nothing. When the client goes away, it ends after the present request.
 
 mod copies;
+mod dry_run;
 mod engines;
 mod objects;
 mod ports;
 mod readiness;
-mod rehearsal;
 mod survey;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -38,7 +38,7 @@ struct Session {
 
 pub(crate) fn run(rehearse: bool) -> anyhow::Result<ExitCode> {
     if rehearse {
-        return rehearsal::become_daemon();
+        return dry_run::become_daemon();
     }
     crate::daemon::raise_open_files_limit()?;
     // Locking a folder leaves no file behind.
@@ -99,8 +99,8 @@ impl Session {
             Request::ReadSecrets { docker_root, unlock_key } => {
                 reply(survey::secrets(docker_root.as_ref(), unlock_key.as_deref()).map(|vault| self.vault = vault))
             }
-            Request::Rehearse { init, objects, containers } => {
-                reply(rehearsal::run(init, &objects, &containers, &self.vault))
+            Request::DryRun { init, objects, containers } => {
+                reply(dry_run::run(init, &objects, &containers, &self.vault))
             }
             Request::MakeRoom => reply(copies::make_room()),
             Request::CopyImages(host) => reply(copies::copy_images(&host)),

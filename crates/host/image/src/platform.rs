@@ -59,8 +59,8 @@ mod tests {
     fn an_image_for_another_platform_is_refused_or_warned_about() {
         let own = host_platform().architecture;
         let foreign = if own == "s390x" { "amd64" } else { "s390x" };
-        for wish in ["", "linux", &own, &format!("linux/{own}")] {
-            assert_eq!(check_platform("x", &image(&own), wish).unwrap(), None, "{wish:?}");
+        for requested in ["", "linux", &own, &format!("linux/{own}")] {
+            assert_eq!(check_platform("x", &image(&own), requested).unwrap(), None, "{requested:?}");
         }
         assert_eq!(check_platform("x", &image(foreign), foreign).unwrap(), None);
         let error = check_platform("x:1", &image(&own), &format!("linux/{foreign}")).unwrap_err();

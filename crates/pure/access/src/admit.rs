@@ -30,7 +30,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
     let role = match intent {
         Intent::WriteObjects(write) => objects::authorize(view, caller, write)?,
         Intent::Deploy(deployment) if caller.role != Role::Admin => {
-            let [_, role] = git::roles_of_commit(view, &deployment.wish.name, &caller.role);
+            let [_, role] = git::roles_of_commit(view, &deployment.requested.name, &caller.role);
             role
         }
         _ => caller.role.clone(),
@@ -85,7 +85,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         }
 
         Intent::Deploy(deployment) => stacks::deploy::deploy(request, deployment),
-        Intent::RollBackStack(wish) => stacks::rollback::roll_back(request, wish),
+        Intent::RollBackStack(requested) => stacks::rollback::roll_back(request, requested),
         Intent::RemoveStack { name } => stacks::removal::remove(request, name),
         Intent::Follow { stack, source, commit, files } => git::follow(request, stack, source, commit, *files),
         Intent::Unfollow { stack } => git::unfollow(request, stack),
@@ -100,8 +100,8 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         }
         Intent::StoreLogin(login) => registries::log_in(request, login),
         Intent::RemoveLogin { stack, registry } => registries::log_out(request, stack, registry),
-        Intent::Chore(wish) => stacks::chores::admit(request, wish),
-        Intent::RunOnce { stack, wish } => stacks::one_off::create(request, stack, wish),
+        Intent::Chore(requested) => stacks::chores::admit(request, requested),
+        Intent::RunOnce { stack, requested } => stacks::one_off::create(request, stack, requested),
         Intent::RenewRun { reference, starts } => stacks::one_off::renew(request, reference, *starts),
         Intent::CreateNetwork { spec, default_options } => networks::create(request, spec, default_options),
         Intent::RemoveNetwork { reference } => networks::remove(request, reference),
@@ -120,17 +120,17 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::PurgeVolume { name, copy } => undo::purge(request, name, copy.as_deref()),
         Intent::DiscardCopies { name, node, copy } => volumes::discard(request, name, node, copy.as_deref()),
         Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
-        Intent::SetBackupTarget(wish) => backup_target::set(request, wish),
+        Intent::SetBackupTarget(requested) => backup_target::set(request, requested),
         Intent::RemoveBackupTarget(slot) => backup_target::remove(request, *slot),
         Intent::ChangeRecoveryKey(key) => backup_target::change_key(request, key),
         Intent::BackUp(selection) => backups::start(request, selection, false),
         Intent::BackUpSmaller(selection) => backups::start(request, selection, true),
-        Intent::SetProtection(wish) => protections::set(request, wish),
+        Intent::SetProtection(requested) => protections::set(request, requested),
         Intent::ResumeRecovery { target, snapshot, is_production } => {
             rehearsals::resume(request, target, snapshot, *is_production)
         }
         Intent::EndRehearsal => rehearsals::end(request),
-        Intent::Restore(wish) => restores::start(request, wish),
+        Intent::Restore(requested) => restores::start(request, requested),
         Intent::CompleteTransfer { transfer, plan, staged } => transfers::complete(request, transfer, plan, staged),
         Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
         Intent::CreateJoinToken { role, life, uses } => join_tokens::create(request, *role, *life, *uses),

@@ -17,8 +17,8 @@ use skep_model::stack::Origin;
 use skep_model::stack::chores::RunRequest;
 use skep_model::stack::git::GitSource;
 use skep_model::stack::previews::PreviewSettings;
+use skep_model::stack::request::StackRequest;
 use skep_model::stack::variables::VariableChange;
-use skep_model::stack::wish::StackWish;
 use skep_model::volume::Marker;
 use skep_model::{Labels, ServiceId};
 use skep_store::Change;
@@ -82,8 +82,8 @@ pub enum Intent {
     StoreLogin(Box<RegistryLogin>),
     /// `stack` is empty for a login of the whole swarm.
     RemoveLogin { stack: String, registry: String },
-    Chore(ChoreWish),
-    RunOnce { stack: String, wish: Box<RunRequest> },
+    Chore(ChoreRequest),
+    RunOnce { stack: String, requested: Box<RunRequest> },
     /// The client of a one-off run is still there. With `starts`, it has attached.
     RenewRun { reference: String, starts: bool },
 
@@ -108,17 +108,17 @@ pub enum Intent {
     /// Ends the volume's requested move, and the runs that have it.
     CancelVolumeWork { name: String },
 
-    SetBackupTarget(Box<TargetWish>),
+    SetBackupTarget(Box<TargetRequest>),
     RemoveBackupTarget(TargetSlot),
     BackUp(Selection),
     /// A backup in which the dumps count even if they have shrunk.
     BackUpSmaller(Selection),
-    SetProtection(Box<ProtectionWish>),
+    SetProtection(Box<ProtectionRequest>),
     /// Tries the failed steps of a recovery again.
     ResumeRecovery { target: Box<Target>, snapshot: String, is_production: bool },
     EndRehearsal,
     ChangeRecoveryKey(skep_model::backup::RecoveryKey),
-    Restore(Box<RestoreWish>),
+    Restore(Box<VolumeRestoreRequest>),
     /// Ends an import, a copy or a rename. The plan's node has reported the new files as a copy with this marker.
     CompleteTransfer { transfer: Box<Transfer>, plan: Box<TransferPlan>, staged: Marker },
 
@@ -173,12 +173,12 @@ impl Intent {
     pub(crate) fn stack_with_new_variables(&self) -> Option<&str> {
         match self {
             Self::StoreVariables { stack, .. } => Some(stack),
-            Self::Deploy(deployment) => deployment.with_old_variables.as_ref().map(|wish| wish.name.as_str()),
+            Self::Deploy(deployment) => deployment.with_old_variables.as_ref().map(|requested| requested.name.as_str()),
             _ => None,
         }
     }
 
-    /// Whether a batch without changes means that all is as wished, so that the log gets no entry.
+    /// Whether a batch without changes means that all is as requested, so that the log gets no entry.
     pub fn may_change_nothing(&self) -> bool {
         matches!(
             self,
@@ -233,9 +233,9 @@ impl ObjectWrite {
 /// A request to make a stack as its files say.
 #[derive(Clone)]
 pub struct Deployment {
-    pub wish: StackWish,
+    pub requested: StackRequest,
     /// Set if only variables change: the same files with the stack's present ones.
-    pub with_old_variables: Option<StackWish>,
+    pub with_old_variables: Option<StackRequest>,
     /// [`Origin::Files`], [`Origin::Git`] or [`Origin::Variables`].
     pub origin: Origin,
     /// Name of the account or token, or `root`.
@@ -256,7 +256,7 @@ pub struct Deployment {
     pub recreates: bool,
     /// Replicas by the services' names in the file. They stay as after `docker service scale`.
     pub scale: BTreeMap<String, u64>,
-    /// Set if no revision is made: one service of the wish runs once.
+    /// Set if no revision is made: one service of the request runs once.
     pub run: Option<RunRequest>,
     /// True for a new commit of a followed branch. Stopped services then start only if it changes the stack.
     pub is_followed: bool,
@@ -280,9 +280,9 @@ pub struct Consent {
 
 impl Deployment {
     /// A deploy from files, without options.
-    pub fn new(wish: StackWish, author: &str) -> Self {
+    pub fn new(requested: StackRequest, author: &str) -> Self {
         Self {
-            wish,
+            requested,
             with_old_variables: None,
             is_followed: false,
             origin: Origin::Files,
@@ -324,7 +324,7 @@ pub enum Chore {
 }
 
 #[derive(Clone, Debug)]
-pub struct ChoreWish {
+pub struct ChoreRequest {
     pub chore: Chore,
     pub stack: String,
     /// Names as in the Compose file. Empty for all.
@@ -337,7 +337,7 @@ pub struct ChoreWish {
 
 /// A backup target as the user wrote it. An empty text is not given.
 #[derive(Clone, Default)]
-pub struct TargetWish {
+pub struct TargetRequest {
     pub slot: TargetSlot,
     pub address: TargetAddress,
     /// A schedule, or `off`.
@@ -348,7 +348,7 @@ pub struct TargetWish {
 
 /// A change of one volume's policy. An empty text is not given, and `default` stands for the target's.
 #[derive(Clone, Debug, Default)]
-pub struct ProtectionWish {
+pub struct ProtectionRequest {
     pub volume: String,
     pub schedule: String,
     pub retention: String,
@@ -357,7 +357,7 @@ pub struct ProtectionWish {
 
 /// A restore as the user asked for it. An empty text is not given.
 #[derive(Clone, Debug, Default)]
-pub struct RestoreWish {
+pub struct VolumeRestoreRequest {
     pub slot: TargetSlot,
     /// The beginning of the name of the swarm whose snapshots count, in place of this swarm's.
     pub swarm: String,

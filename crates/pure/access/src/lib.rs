@@ -60,8 +60,8 @@ pub use facts::{
 pub use homeless::{HomelessData, data_without_home};
 pub use images::{ImageRights, stack_of};
 pub use intent::{
-    BlobKind, Chore, ChoreWish, Consent, Deployment, Intent, ObjectWrite, ProtectionWish, RegistryAuthFrom,
-    RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
+    BlobKind, Chore, ChoreRequest, Consent, Deployment, Intent, ObjectWrite, ProtectionRequest, RegistryAuthFrom,
+    RotateTokens, SigningRoot, StackRollback, TargetRequest, VolumeRestoreRequest,
 };
 pub use kinds::automation::next_runs;
 pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};

@@ -384,7 +384,7 @@ fn lacks_port(challenge: &ChallengeType, facts: Facts<'_>) -> bool {
 }
 
 fn job_lacks_port(order: &Order, facts: Facts<'_>) -> bool {
-    let Some(issuers::Signatory::Acme { names, .. }) = order.job.as_ref().map(|job| &job.signatory) else {
+    let Some(issuers::ResolvedIssuer::Acme { names, .. }) = order.job.as_ref().map(|job| &job.resolved_issuer) else {
         return false;
     };
     names.iter().any(|(_, challenge)| lacks_port(challenge, facts))

@@ -139,7 +139,7 @@ pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
 #[cfg(test)]
 mod tests {
     use skep_model::resource::Resource;
-    use skep_model::stack::git::{GitIdentity, GitWish};
+    use skep_model::stack::git::{GitDeployRequest, GitIdentity};
     use skep_model::stack::{Ended, Failure, Outcome, Revision, StackStatus};
     use skep_store::{Batch, Change, Store};
 
@@ -175,7 +175,7 @@ mod tests {
         let stack = Stack { wanted: revisions.len() as u64, is_edited: false, is_removed: false };
         resources.push(Resource::with_status("shop", stack, StackStatus { rollout: None, ended, has_data_of: None }));
         let source = GitSource {
-            wish: GitWish::default(),
+            requested: GitDeployRequest::default(),
             interval: Duration::from_secs(60),
             identity: GitIdentity::Owner,
             webhook_secret: Default::default(),

@@ -45,7 +45,7 @@ fn shared(view: &View) -> BTreeSet<ObjectName> {
 /// Returns the Certificate of a Secret, the issuer of a Certificate, or the Secrets of an issuer.
 fn sources<'a>(view: &'a View, name: &str) -> Vec<&'a str> {
     if let Some(request) = view.get::<CertificateRequest>(name) {
-        return vec![&request.spec.wish.issuer];
+        return vec![&request.spec.requested.issuer];
     }
     match view.get::<CertificateIssuer>(name).map(|issuer| issuer.spec) {
         Some(CertificateIssuer::SelfSigned) => Vec::new(),
@@ -57,7 +57,7 @@ fn sources<'a>(view: &'a View, name: &str) -> Vec<&'a str> {
             .collect(),
         None => {
             let requests = view.all::<CertificateRequest>();
-            requests.filter(|request| request.spec.wish.secret == name).map(|request| request.name).collect()
+            requests.filter(|request| request.spec.requested.secret == name).map(|request| request.name).collect()
         }
     }
 }

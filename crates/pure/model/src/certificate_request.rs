@@ -54,11 +54,12 @@ pub struct IssuerAttempt {
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct CertificateRequest {
-    pub wish: CertificateWish,
+    #[serde(rename = "wish")]
+    pub requested: RequestedCertificate,
     pub renew_before: Option<RenewBefore>,
     /// A renewal takes the key that is in the Secret.
     pub keeps_key: bool,
-    /// An admin has made the wish. Only then does it reach an authority that others trust.
+    /// An admin has made the request. Only then does it reach an authority that others trust.
     pub is_approved: bool,
 }
 
@@ -70,7 +71,8 @@ pub enum RenewBefore {
 
 /// The part of a request whose change asks for a new certificate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CertificateWish {
+#[serde(rename = "CertificateWish")]
+pub struct RequestedCertificate {
     pub issuer: String,
     pub secret: String,
     pub subject: Vec<(SubjectPart, String)>,
@@ -135,13 +137,14 @@ pub enum KeyType {
 pub struct RequestProgress {
     pub granted: Option<Box<GrantedCertificate>>,
     pub attempt: IssuerAttempt,
-    /// The Secret is older than the request and was made for the same wish, so its certificate may stay.
+    /// The Secret is older than the request and was made for the same request, so its certificate may stay.
     pub may_adopt: bool,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct GrantedCertificate {
-    pub wish: CertificateWish,
+    #[serde(rename = "wish")]
+    pub requested: RequestedCertificate,
     pub content: SignedKey,
     pub revision: u32,
     pub at: Timestamp,
@@ -162,7 +165,7 @@ pub struct SignedKey {
     pub authority: String,
 }
 
-impl CertificateWish {
+impl RequestedCertificate {
     pub fn common_name(&self) -> Option<&str> {
         self.subject.iter().find(|(part, _)| *part == SubjectPart::CommonName).map(|(_, name)| name.as_str())
     }

@@ -8,7 +8,7 @@ use crate::storage::{FAILOVER_DELAY_LABEL, written_by};
 
 /// A reason why a task cannot start beside the one that it replaces, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hindrance {
+pub enum OverlapObstacle {
     WritesData,
     /// A label promises that the task never runs twice.
     Fenced,
@@ -18,7 +18,7 @@ pub enum Hindrance {
     LimitPerNode,
 }
 
-impl Hindrance {
+impl OverlapObstacle {
     /// Whether it also keeps the new task from starting on another node.
     pub fn holds_across_nodes(self) -> bool {
         match self {
@@ -41,22 +41,22 @@ impl Hindrance {
 }
 
 /// Returns the gravest reason why two tasks of a slot cannot overlap, or `None` if they can.
-pub fn hindrance(spec: &ServiceSpec) -> Option<Hindrance> {
+pub fn overlap_obstacle(spec: &ServiceSpec) -> Option<OverlapObstacle> {
     let extras = || spec.task.containers().filter_map(|container| container.extras.as_ref());
     let has_identity = extras().any(|extras| !extras.container_name.is_empty() || !extras.mac_address.is_empty())
         || spec.networks().iter().any(|network| network.address.is_some());
     if written_by(&spec.task).next().is_some() {
-        Some(Hindrance::WritesData)
+        Some(OverlapObstacle::WritesData)
     } else if spec.labels.contains_key(STOP_AFTER_LABEL) || spec.labels.contains_key(FAILOVER_DELAY_LABEL) {
-        Some(Hindrance::Fenced)
+        Some(OverlapObstacle::Fenced)
     } else if has_identity {
-        Some(Hindrance::FixedIdentity)
+        Some(OverlapObstacle::FixedIdentity)
     } else if has_host_port(spec) {
-        Some(Hindrance::HostPort)
+        Some(OverlapObstacle::HostPort)
     } else if extras().any(|extras| !extras.devices.is_empty() || !extras.device_requests.is_empty()) {
-        Some(Hindrance::Device)
+        Some(OverlapObstacle::Device)
     } else if spec.task.placement.as_ref().is_some_and(|placement| placement.max_replicas > 0) {
-        Some(Hindrance::LimitPerNode)
+        Some(OverlapObstacle::LimitPerNode)
     } else {
         None
     }

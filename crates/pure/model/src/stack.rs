@@ -1,7 +1,7 @@
 //! Stacks: services that are deployed together, as numbered revisions (ADR 0032).
 //!
 //! ```text
-//!   Compose files --load, translate--> StackWish --admit--> Revision --the leader's Rollout--> Outcome
+//!   Compose files --load, translate--> StackRequest --admit--> Revision --the leader's Rollout--> Outcome
 //! ```
 //!
 //! A user's write adds a [`Revision`] and makes it wanted. The leader writes its services in their order, and takes
@@ -11,11 +11,11 @@ pub mod chores;
 pub mod git;
 pub mod plan;
 pub mod previews;
+pub mod request;
 mod revision;
 mod rollout;
 pub mod tree;
 pub mod variables;
-pub mod wish;
 
 use std::collections::BTreeMap;
 

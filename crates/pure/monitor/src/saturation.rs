@@ -29,11 +29,11 @@ pub(crate) struct Saturation {
     pub(crate) host: HostSaturation,
     /// Only the tasks that are near a limit, or have met one.
     pub(crate) tasks: BTreeMap<TaskId, TaskSaturation>,
-    pub(crate) unknown_names: BTreeMap<TaskId, VainLookups>,
+    pub(crate) unknown_names: BTreeMap<TaskId, FailedLookups>,
 }
 
 /// A task's look-ups of names that nobody knows.
-pub(crate) struct VainLookups {
+pub(crate) struct FailedLookups {
     pub(crate) seen: UnknownNames,
     /// The first and the last sample that had new ones, without a long pause between any two.
     pub(crate) during: (u64, u64),
@@ -75,10 +75,12 @@ impl Saturation {
             let seen = task.status.container_ids().find_map(|id| sample.unknown_names.get(id))?.clone();
             let during = match earlier.and_then(|earlier| earlier.unknown_names.get(&task.id)) {
                 Some(before) if before.seen.count == seen.count => before.during,
-                Some(VainLookups { during: (first, last), .. }) if now.abs_diff(*last) <= LOOKUP_PAUSE => (*first, now),
+                Some(FailedLookups { during: (first, last), .. }) if now.abs_diff(*last) <= LOOKUP_PAUSE => {
+                    (*first, now)
+                }
                 Some(_) | None => (now, now),
             };
-            Some((task.id.clone(), VainLookups { seen, during }))
+            Some((task.id.clone(), FailedLookups { seen, during }))
         });
         Self { at: now, host: sample.saturation, tasks: tasks.collect(), unknown_names: unknown_names.collect() }
     }

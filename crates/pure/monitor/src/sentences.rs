@@ -168,7 +168,7 @@ fn of_request(request: &str) -> Option<String> {
     let detail = |key: &str| details.split(' ').find_map(|pair| pair.strip_prefix(key)?.strip_prefix('='));
     let segments = Vec::from_iter(path.trim_start_matches("/skep/").trim_start_matches('/').split('/'));
     let container = |id| detail("task").map_or_else(|| format!("the container {}", short_id(id)), str::to_owned);
-    let wish = match (method, &segments[..]) {
+    let requested = match (method, &segments[..]) {
         ("POST", ["build", "prune"]) => "remove the unused build cache".to_owned(),
         ("POST", [kind, "prune"]) => format!("remove unused {kind}"),
         ("POST", ["build" | "grpc" | "session"]) => "build an image".to_owned(),
@@ -191,7 +191,7 @@ fn of_request(request: &str) -> Option<String> {
         ("DELETE", [kind, name]) => format!("remove the {} {}", kind.trim_end_matches('s'), short_id(name)),
         _ => return None,
     };
-    Some(format!("asked to {wish}{}", detail("node").map(|node| format!(" on {node}")).unwrap_or_default()))
+    Some(format!("asked to {requested}{}", detail("node").map(|node| format!(" on {node}")).unwrap_or_default()))
 }
 
 /// The members of a line of the audit log that relate it to others.

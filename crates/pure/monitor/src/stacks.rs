@@ -146,7 +146,7 @@ fn is_lasting(view: &View, service: &Service) -> bool {
 }
 
 fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
-    let address = &source.spec.wish.address;
+    let address = &source.spec.requested.address;
     GitRow {
         url: address.url.clone(),
         branch: address.branch.clone(),

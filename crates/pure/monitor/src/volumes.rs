@@ -13,7 +13,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_access::EarlierState;
-use skep_control::volumes::{User, obstacle, preview_drain, users};
+use skep_control::volumes::{User, obstacle, plan_drain, users};
 use skep_model::backup::TargetSlot;
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{
@@ -318,7 +318,7 @@ pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
         let note = "Its tasks move without their volumes, because the swarm still has hosts of an older release.";
         return DrainPreview { volumes: Vec::new(), notes: vec![note.to_owned()] };
     }
-    let volumes = Vec::from_iter(preview_drain(view, &node.id).into_iter().map(|drained| {
+    let volumes = Vec::from_iter(plan_drain(view, &node.id).into_iter().map(|drained| {
         let (to, outcome) = match &drained.to {
             Ok(to) => (hostname(view, to), format!("moves to {}", hostname(view, to))),
             Err(reason) => (String::new(), format!("stays: {reason}")),

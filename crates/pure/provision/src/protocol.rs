@@ -80,7 +80,8 @@ pub enum Request {
         unlock_key: Option<String>,
     },
     /// The refusals of a daemon that is started for the purpose.
-    Rehearse {
+    #[serde(rename = "Rehearse")]
+    DryRun {
         init: Value,
         objects: Objects,
         containers: Vec<Value>,

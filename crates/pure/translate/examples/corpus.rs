@@ -79,9 +79,12 @@ fn main() -> ExitCode {
             }
         };
         translated += 1;
-        let wish = translate(&bundle, None).unwrap().wish;
-        assert!(wish.services == on_client.wish.services, "{name}: the manager makes another stack of the bundle");
-        match door::plan(wish) {
+        let requested = translate(&bundle, None).unwrap().requested;
+        assert!(
+            requested.services == on_client.requested.services,
+            "{name}: the manager makes another stack of the bundle"
+        );
+        match door::plan(requested) {
             Ok(()) => planned += 1,
             Err(reason) => println!("{name}: the door refuses it: {reason}"),
         }

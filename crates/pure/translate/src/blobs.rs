@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_compose::{FileError, Kind, Node};
 use skep_model::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes, TEMPLATING_GOLANG};
-use skep_model::stack::wish::{BlobWish, StackWish};
+use skep_model::stack::request::{BlobRequest, StackRequest};
 use skep_model::task::FileTarget;
 use skep_model::validate;
 
@@ -31,9 +31,9 @@ pub(crate) const SECRETS: Section =
 const CONFIGS: Section =
     Section { key: "configs", noun: "config", folder: "/", limit: MAX_CONFIG_BYTES, place: Place::Config };
 
-pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, stack: &mut StackWish) -> Result<()> {
-    service.wish.secrets = SECRETS.references(input, service.node, &mut stack.secrets)?;
-    service.wish.configs = CONFIGS.references(input, service.node, &mut stack.configs)?;
+pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, stack: &mut StackRequest) -> Result<()> {
+    service.requested.secrets = SECRETS.references(input, service.node, &mut stack.secrets)?;
+    service.requested.configs = CONFIGS.references(input, service.node, &mut stack.configs)?;
     Ok(())
 }
 
@@ -43,7 +43,7 @@ impl Section {
         &self,
         input: &Input<'_>,
         service: &Node,
-        blobs: &mut BTreeMap<String, BlobWish>,
+        blobs: &mut BTreeMap<String, BlobRequest>,
     ) -> Result<Vec<(String, FileTarget)>> {
         let mut references = Vec::new();
         for item in service.list(self.key) {
@@ -80,13 +80,13 @@ impl Section {
         Ok(name)
     }
 
-    fn blob(&self, input: &Input<'_>, definition: &Node, name: &str) -> Result<BlobWish> {
+    fn blob(&self, input: &Input<'_>, definition: &Node, name: &str) -> Result<BlobRequest> {
         let (data, mode) = self.content(input, input.reader, definition)?;
         if let Some(file) = given(definition, "file") {
             input.kept.borrow_mut().push(Kept { name: name.to_owned(), mode, ..Kept::new(&scalar(file), self.place) });
         }
         let templating = input.word(definition, "template_driver", &[TEMPLATING_GOLANG])?.map(str::to_owned);
-        Ok(BlobWish { labels: input.labels(definition), data, templating })
+        Ok(BlobRequest { labels: input.labels(definition), data, templating })
     }
 
     /// Returns the content, and the mode of its file.

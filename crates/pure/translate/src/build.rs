@@ -8,7 +8,7 @@ use skep_model::Labels;
 use skep_model::container::Ulimit;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
-use skep_model::stack::wish::{Built, Pull, ServiceWish};
+use skep_model::stack::request::{Built, Pull, ServiceRequest};
 
 use crate::input::{Input, Result, Service};
 use crate::source::recipe;
@@ -87,16 +87,17 @@ pub(crate) struct Images {
 
 impl Images {
     /// Gives a service the image that `name` names, which another service may build.
-    pub(crate) fn assign(&self, input: &Input<'_>, name: &Node, wish: &mut ServiceWish) -> Result<()> {
+    pub(crate) fn assign(&self, input: &Input<'_>, name: &Node, requested: &mut ServiceRequest) -> Result<()> {
         let text = scalar(name);
         let reference = text.parse::<Reference>();
         let refusal =
             |_| input.refuse(name, format!("{} is not the name of an image, such as nginx:1.29", name.shown()));
-        (wish.spec.task.container.image, wish.built) = match self.built.get(&reference.map_err(refusal)?.familiar()) {
-            Some((image, built)) => (image.clone(), Some(built.clone())),
-            None => (text, None),
-        };
-        label_image(wish);
+        (requested.spec.task.container.image, requested.built) =
+            match self.built.get(&reference.map_err(refusal)?.familiar()) {
+                Some((image, built)) => (image.clone(), Some(built.clone())),
+                None => (text, None),
+            };
+        label_image(requested);
         Ok(())
     }
 
@@ -117,15 +118,15 @@ impl Images {
     }
 }
 
-pub(crate) fn label_image(wish: &mut ServiceWish) {
-    wish.spec.labels.insert(IMAGE_LABEL.to_owned(), wish.spec.task.container.image.clone());
+pub(crate) fn label_image(requested: &mut ServiceRequest) {
+    requested.spec.labels.insert(IMAGE_LABEL.to_owned(), requested.spec.task.container.image.clone());
 }
 
 pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<Images> {
     let mut images = Images::default();
     let mut pending = Vec::new();
-    for Service { key, node, wish } in services.iter_mut() {
-        wish.pull = pull(input, node)?;
+    for Service { key, node, requested } in services.iter_mut() {
+        requested.pull = pull(input, node)?;
         let Some(section) = node.get("build") else { continue };
         if !is_built(input, key, node, section)? {
             continue;
@@ -135,8 +136,8 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
             return Err(input
                 .refuse_key(section, "the stack's name cannot be a part of an image's name: choose another with -p"));
         }
-        wish.spec.task.container.image = image.clone();
-        label_image(wish);
+        requested.spec.task.container.image = image.clone();
+        label_image(requested);
         if input.bundle.recipes.get(*key).is_some_and(|earlier| *earlier != recipe(section)) {
             let remedy = "deploy with `skep deploy` or from git, or undo the change";
             return Err(input.refuse_key(section, format!("the image of {key} must be built again: {remedy}")));
@@ -147,7 +148,7 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
                 return Err(input.refuse_key(section, format!("the id of the built image of {key} is not sha256:HEX")));
             }
             None if input.bundle.no_build => {
-                wish.pull = Pull::Never;
+                requested.pull = Pull::Never;
                 continue;
             }
             None => {
@@ -155,16 +156,16 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
                 Built::Pending
             }
         };
-        wish.built = Some(built.clone());
+        requested.built = Some(built.clone());
         let name = given(node, "image").map_or_else(|| format!("{}-{key}", input.stack()), scalar);
         if let Ok(reference) = name.parse::<Reference>() {
             images.built.insert(reference.familiar(), (image, built));
         }
     }
-    for service in services.iter_mut().filter(|service| service.wish.spec.task.container.image.is_empty()) {
+    for service in services.iter_mut().filter(|service| service.requested.spec.task.container.image.is_empty()) {
         let name = given(service.node, "image")
             .ok_or_else(|| input.refuse_key(service.node, "a service needs an `image` or a `build`"))?;
-        images.assign(input, name, &mut service.wish)?;
+        images.assign(input, name, &mut service.requested)?;
     }
     services.iter().try_for_each(|service| images.check_mounts(input, service.node))?;
     images.builds = in_order(pending);

@@ -11,19 +11,20 @@ impl Translation {
     /// The placements of the services that run a built image, by the service's name.
     pub fn placements_of_builds(&self) -> BTreeMap<String, Placement> {
         let tasks = self
-            .wish
+            .requested
             .services
             .iter()
-            .filter(|(_, wish)| wish.built.is_some())
-            .map(|(name, wish)| (name, &wish.spec.task));
+            .filter(|(_, requested)| requested.built.is_some())
+            .map(|(name, requested)| (name, &requested.spec.task));
         tasks.map(|(name, task)| (name.clone(), task.placement.clone().unwrap_or_default())).collect()
     }
 
     /// Returns the builds of each host, in their order. The manager that was asked builds what no host needs.
     pub fn builds_by_host(&self, hosts: Vec<BuildHost>) -> Vec<(BuildHost, Vec<Build>)> {
         let mut needs = Vec::from_iter(hosts.into_iter().map(|host| {
-            let services = host.services.iter().filter_map(|name| self.wish.services.get(name));
-            let images = self.with_bases(services.map(|wish| wish.spec.task.container.image.as_str()).collect());
+            let services = host.services.iter().filter_map(|name| self.requested.services.get(name));
+            let images =
+                self.with_bases(services.map(|requested| requested.spec.task.container.image.as_str()).collect());
             (host, images)
         }));
         let all = self.builds.iter().map(|build| build.image.as_str());
@@ -57,8 +58,12 @@ impl Translation {
 
     /// Returns the build for the host's own platform, if `build.platforms` lists several.
     fn for_host(&self, build: &Build, host: &BuildHost) -> Build {
-        let tasks =
-            self.wish.services.values().map(|wish| &wish.spec.task).filter(|task| task.container.image == build.image);
+        let tasks = self
+            .requested
+            .services
+            .values()
+            .map(|requested| &requested.spec.task)
+            .filter(|task| task.container.image == build.image);
         let mut lists = tasks.filter_map(|task| task.placement.as_ref()).map(|placement| &placement.platforms);
         let is_listed =
             lists.any(|list| list.iter().skip(1).any(|platform| platform.architecture == host.architecture));

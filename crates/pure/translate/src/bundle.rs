@@ -9,8 +9,8 @@ use skep_compose::{Options, path};
 use skep_model::stack::Source;
 use skep_model::stack::chores::RunRequest;
 use skep_model::stack::previews::PreviewIdentity;
+use skep_model::stack::request::ArchiveRequest;
 use skep_model::stack::variables::Variables;
-use skep_model::stack::wish::ArchiveWish;
 
 use crate::history::History;
 
@@ -94,7 +94,7 @@ pub struct Bundle {
     pub(crate) recipes: BTreeMap<String, String>,
     /// Mounted files that come from an earlier revision, by absolute path.
     #[serde(skip)]
-    pub(crate) archives: BTreeMap<String, ArchiveWish>,
+    pub(crate) archives: BTreeMap<String, ArchiveRequest>,
 }
 
 /// A file, folder or symbolic link. An entry without any field is an empty file.

@@ -16,7 +16,7 @@ use crate::template::escape;
 use crate::values::{extra_hosts, given, int, scalar, string, string_map, strings, ulimits};
 
 pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>) -> Result<()> {
-    let (node, spec) = (service.node, &mut service.wish.spec);
+    let (node, spec) = (service.node, &mut service.requested.spec);
     if let Some(server) = node.list("dns").iter().find(|server| !is_name_server(&scalar(server))) {
         return Err(input.refuse(server, invalid_name_server(&server.shown())));
     }

@@ -24,7 +24,7 @@ pub(crate) fn assign(input: &Input<'_>, services: &mut [Service<'_>]) {
 }
 
 fn mounts<'a>(service: &'a Service<'_>) -> &'a [Mount] {
-    &service.wish.spec.task.container.mounts
+    &service.requested.spec.task.container.mounts
 }
 
 /// Returns the item of `volumes` that a mount comes from, or else the service.
@@ -62,7 +62,7 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
     let written = services.iter().flat_map(mounts).filter(|mount| is_common_volume(mount) && !mount.read_only);
     let written: BTreeSet<String> = written.map(|mount| mount.source.clone()).collect();
     for service in services {
-        let spec = &service.wish.spec;
+        let spec = &service.requested.spec;
         let is_decided = spec.labels.contains_key(REPLICAS_LABEL) || is_node_scoped(&spec.labels);
         let shared = mounts(service).iter().find(|mount| is_common_volume(mount) && written.contains(&mount.source));
         let Some(mount) = shared.filter(|_| !is_decided) else { continue };
@@ -78,7 +78,7 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
                 place,
                 format!("the replicas of {key} share the volume at {target}, so they run on one node. {remedy}"),
             );
-            service.wish.spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
+            service.requested.spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
         }
     }
 }
@@ -107,11 +107,14 @@ fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) {
     for (folder, users) in users_by_folder {
         let is_open =
             |spec: &ServiceSpec| follows_homes(spec) && !is_spread(spec) && !spec.labels.contains_key(FOLDERS_LABEL);
-        let open = Vec::from_iter(users.iter().filter(|(_, service, _)| is_open(&service.wish.spec)));
+        let open = Vec::from_iter(users.iter().filter(|(_, service, _)| is_open(&service.requested.spec)));
         let Some((_, service, mount)) = open.first() else { continue };
         let is_read_only = users.iter().all(|(.., mount)| mount.read_only);
         // The label cannot hold a comma. Without a home, the leader still sends each task to a node that has the files.
-        if is_read_only || folder.contains(',') || are_placed_apart(open.iter().map(|(_, user, _)| &user.wish.spec)) {
+        if is_read_only
+            || folder.contains(',')
+            || are_placed_apart(open.iter().map(|(_, user, _)| &user.requested.spec))
+        {
             continue;
         }
         let place = place(service, mount);
@@ -123,14 +126,15 @@ fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) {
                  The label {SCOPE_LABEL}=node says that all nodes share the folder"
             ),
         );
-        for (index, ..) in
-            users.iter().filter(|(_, service, _)| follows_homes(&service.wish.spec) && !is_spread(&service.wish.spec))
+        for (index, ..) in users
+            .iter()
+            .filter(|(_, service, _)| follows_homes(&service.requested.spec) && !is_spread(&service.requested.spec))
         {
             homed[*index].push(folder);
         }
     }
     for (service, mut folders) in services.iter_mut().zip(homed).filter(|(_, folders)| !folders.is_empty()) {
         folders.dedup();
-        service.wish.spec.labels.entry(FOLDERS_LABEL.to_owned()).or_insert_with(|| folders.join(","));
+        service.requested.spec.labels.entry(FOLDERS_LABEL.to_owned()).or_insert_with(|| folders.join(","));
     }
 }

@@ -10,7 +10,7 @@ pub(crate) fn translate(service: &mut Service<'_>) {
     let [post_start, pre_stop] =
         ["post_start", "pre_stop"].map(|key| Vec::from_iter(service.node.list(key).iter().map(hook)));
     if !post_start.is_empty() || !pre_stop.is_empty() {
-        let lifecycle = &mut service.wish.spec.pod_mut().main;
+        let lifecycle = &mut service.requested.spec.pod_mut().main;
         lifecycle.post_start = post_start;
         lifecycle.pre_stop = pre_stop;
     }

@@ -13,7 +13,7 @@ use crate::values::{given, int, scalar, string, string_map, strings};
 const MAX_PROFILE_BYTES: u64 = 128 << 10;
 
 pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>) -> Result<()> {
-    let (node, container) = (service.node, &mut service.wish.spec.task.container);
+    let (node, container) = (service.node, &mut service.requested.spec.task.container);
     check_runtime(input, node)?;
     let is_check_off =
         container.healthcheck.as_ref().is_some_and(|check| check.test.first().is_some_and(|word| word == "NONE"));

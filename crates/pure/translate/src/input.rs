@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use skep_compose::{Node, Problem, Project, limits, path};
-use skep_model::stack::wish::ServiceWish;
+use skep_model::stack::request::ServiceRequest;
 use skep_model::{Labels, STACK_LABEL};
 
 use crate::bundle::Bundle;
@@ -30,7 +30,7 @@ pub(crate) struct Service<'a> {
     /// Its name in the Compose file.
     pub(crate) key: &'a str,
     pub(crate) node: &'a Node,
-    pub(crate) wish: ServiceWish,
+    pub(crate) requested: ServiceRequest,
 }
 
 impl Input<'_> {

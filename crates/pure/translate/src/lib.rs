@@ -2,7 +2,7 @@
 //! refuses the key and suggests an alternative.
 //!
 //! ```text
-//!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackWish
+//!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackRequest
 //! ```
 //!
 //! Both run the same code, so the client reports errors at once, and the manager trusts no client. The crate knows
@@ -101,7 +101,7 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
     let screened = Screened { files, bundle: &bundle.clone() };
     let reader = Reader::recording(&screened, request.confinement.as_ref());
     let translation = stack::translate(&reader, &bundle, None)?;
-    bundle.name = translation.wish.name.clone();
+    bundle.name = translation.requested.name.clone();
     bundle.data = translation.withheld.iter().map(|path| bundle.key_of(path)).collect();
     bundle.variables = reader.variables();
     bundle.files = reader.into_entries().into_iter().map(|(path, file)| (bundle.key_of(&path), file)).collect();

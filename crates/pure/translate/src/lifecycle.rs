@@ -22,8 +22,8 @@ pub(crate) fn awaited<'a>(input: &Input<'a>) -> BTreeSet<&'a str> {
 }
 
 pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, is_migration: bool) -> Result<()> {
-    let (node, wish) = (service.node, &mut service.wish);
-    wish.spec.mode = mode(input, node, is_migration)?;
+    let (node, requested) = (service.node, &mut service.requested);
+    requested.spec.mode = mode(input, node, is_migration)?;
     let mut restart = restart(input, node)?;
     let written = node.find(&["deploy", "restart_policy"]).or(given(node, "restart"));
     match written {
@@ -35,8 +35,8 @@ pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, is_migrati
         }
         Some(_) | None => {}
     }
-    wish.has_no_restart = written.is_none() && !wish.spec.mode.is_job();
-    wish.spec.task.restart = Some(restart);
+    requested.has_no_restart = written.is_none() && !requested.spec.mode.is_job();
+    requested.spec.task.restart = Some(restart);
     for (key, dependency) in node.map("depends_on") {
         // An optional dependency may be in an inactive profile. Compose waits for no service without replicas.
         let Some(other) = input.project.root.find(&["services", key]) else { continue };
@@ -48,7 +48,7 @@ pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, is_migrati
             Some(COMPLETED) => Condition::Completed,
             _ => Condition::Started,
         };
-        wish.gates.push(Gate {
+        requested.gates.push(Gate {
             service: names::scoped(input.stack(), key),
             condition,
             restarts: dependency.flag("restart"),
@@ -124,9 +124,9 @@ fn restart(input: &Input<'_>, node: &Node) -> Result<RestartPolicy> {
 
 /// Sets how updates and rollbacks proceed. An order that the file leaves open is stop-first, until `access` chooses.
 pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor: Option<Duration>) -> Result<()> {
-    let wish = &mut service.wish;
+    let requested = &mut service.requested;
     let [update, rollback] = ["update_config", "rollback_config"].map(|key| service.node.find(&["deploy", key]));
-    if wish.spec.mode.is_job() {
+    if requested.spec.mode.is_job() {
         if let Some(section) = update.or(rollback) {
             input.warn(
                 section,
@@ -136,10 +136,10 @@ pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor:
         return Ok(());
     }
     let has_order = |section: &Node| given(section, "order").is_some();
-    wish.spec.update = Some(update_config(input, update, monitor)?);
-    wish.spec.rollback = Some(update_config(input, rollback, monitor)?);
-    wish.has_own_order = update.is_some_and(has_order);
-    wish.has_own_rollback_order = rollback.is_some_and(has_order);
+    requested.spec.update = Some(update_config(input, update, monitor)?);
+    requested.spec.rollback = Some(update_config(input, rollback, monitor)?);
+    requested.has_own_order = update.is_some_and(has_order);
+    requested.has_own_rollback_order = rollback.is_some_and(has_order);
     Ok(())
 }
 

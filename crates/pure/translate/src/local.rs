@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use skep_compose::{Node, path};
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::{Entry, FileRules, FileTree, is_in};
-use skep_model::stack::tree::TreeWish;
-use skep_model::stack::wish::{ArchiveWish, FilesWish};
+use skep_model::stack::request::{ArchiveRequest, FilesRequest};
+use skep_model::stack::tree::TreeRequest;
 use skep_model::task::{Mount, VolumeOptions};
 
 use self::data::Data;
@@ -44,17 +44,17 @@ pub(crate) struct LocalFiles<'a> {
     paths: Paths<'a>,
     data: Data,
     /// By absolute path.
-    archives: BTreeMap<String, (ArchiveWish, FileRules)>,
+    archives: BTreeMap<String, (ArchiveRequest, FileRules)>,
     /// By the volume's name.
     trees: BTreeMap<String, TreeDraft>,
     mounted_bytes: Cell<usize>,
     mounts: Cell<usize>,
 }
 
-pub(crate) fn size(archive: &ArchiveWish) -> usize {
+pub(crate) fn size(archive: &ArchiveRequest) -> usize {
     match archive {
-        ArchiveWish::Bytes(bytes) => bytes.0.len(),
-        ArchiveWish::Layer(_) => 0,
+        ArchiveRequest::Bytes(bytes) => bytes.0.len(),
+        ArchiveRequest::Layer(_) => 0,
     }
 }
 
@@ -67,8 +67,8 @@ pub(crate) fn check_total(input: &Input<'_>, place: &Node, bytes: usize) -> Resu
     Ok(())
 }
 
-fn encoded(tree: &FileTree) -> ArchiveWish {
-    ArchiveWish::Bytes(SecretBytes(tree.encode()))
+fn encoded(tree: &FileTree) -> ArchiveRequest {
+    ArchiveRequest::Bytes(SecretBytes(tree.encode()))
 }
 
 impl<'a> LocalFiles<'a> {
@@ -105,7 +105,7 @@ impl<'a> LocalFiles<'a> {
     }
 
     /// Returns the writable trees, and the absolute paths of the data that is not in the bundle.
-    pub(crate) fn finish(self) -> (Vec<TreeWish>, Vec<String>) {
+    pub(crate) fn finish(self) -> (Vec<TreeRequest>, Vec<String>) {
         (self.trees.into_values().map(TreeDraft::finish).collect(), self.data.withheld.into_iter().collect())
     }
 
@@ -129,7 +129,7 @@ impl<'a> LocalFiles<'a> {
         history: &History,
         path: &str,
         local: &Mounted<'_>,
-    ) -> Result<Option<(ArchiveWish, FileRules)>> {
+    ) -> Result<Option<(ArchiveRequest, FileRules)>> {
         input.kept.borrow_mut().push(Kept::new(path, Place::Nowhere));
         let Some(place) = &local.place else { return Ok(None) };
         if local.is_file {
@@ -159,9 +159,9 @@ impl<'a> LocalFiles<'a> {
         path: &str,
         local: &Mounted<'_>,
         tree: Option<&mut TreeDraft>,
-    ) -> Result<Option<(ArchiveWish, FileRules)>> {
+    ) -> Result<Option<(ArchiveRequest, FileRules)>> {
         let part = local.place.as_ref().and_then(|place| place.part(path)).unwrap_or_default();
-        let data = tree.iter().flat_map(|tree| &tree.wish.tree.data);
+        let data = tree.iter().flat_map(|tree| &tree.requested.tree.data);
         let kept = data.filter(|data| is_in(data, &part) || is_in(&part, data)).cloned().collect();
         let Some((real, entry)) = &local.found else {
             let of_revision = input.bundle.archives.get(path).cloned();
@@ -246,18 +246,21 @@ impl<'a> LocalFiles<'a> {
             let volume = VolumeOptions { no_copy: true, labels, subpath: subpath.clone(), ..VolumeOptions::default() };
             let (source, read_only) = (place.volume.clone(), item.flag("read_only"));
             let mount = Mount { source, target: escape(target), read_only, volume: Some(volume), ..Mount::default() };
-            service.wish.spec.task.container.mounts.push(mount);
+            service.requested.spec.task.container.mounts.push(mount);
         } else if self.trees.contains_key(&name) {
             name = names::of_part(&name, "..");
         }
         let Some((archive, rules)) = archive else { return Ok(()) };
         self.mounted_bytes.set(self.mounted_bytes.get() + size(archive));
         check_total(input, item, self.mounted_bytes.get())?;
-        let kept =
-            Kept { name: service.wish.spec.name.clone(), target: target.to_owned(), ..Kept::new(path, Place::Mount) };
+        let kept = Kept {
+            name: service.requested.spec.name.clone(),
+            target: target.to_owned(),
+            ..Kept::new(path, Place::Mount)
+        };
         input.kept.borrow_mut().push(kept);
         let needs_rules = *rules != FileRules::default() || !subpath.is_empty();
-        service.wish.files.push(FilesWish {
+        service.requested.files.push(FilesRequest {
             name,
             target: target.to_owned(),
             is_seed: local.place.is_some(),

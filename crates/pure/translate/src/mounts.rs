@@ -40,9 +40,9 @@ pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut
             MountKind::Bind => bind(input, item, base)?,
             MountKind::Tmpfs => Mount { kind: MountKind::Tmpfs, tmpfs: item.get("tmpfs").map(tmpfs), ..base },
             MountKind::Image => image(item, base),
-            MountKind::Volume => volume(input, item, &service.wish.spec.name, base)?,
+            MountKind::Volume => volume(input, item, &service.requested.spec.name, base)?,
         };
-        service.wish.spec.task.container.mounts.push(mount);
+        service.requested.spec.task.container.mounts.push(mount);
     }
     Ok(())
 }

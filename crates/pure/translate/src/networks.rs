@@ -25,7 +25,7 @@ fn name_of(input: &Input<'_>, key: &str) -> String {
 }
 
 pub(crate) fn attach(input: &Input<'_>, service: &mut Service<'_>) -> Result<()> {
-    let (node, task) = (service.node, &mut service.wish.spec.task);
+    let (node, task) = (service.node, &mut service.requested.spec.task);
     let extras = task.container.extras.get_or_insert_default();
     let own_names: Vec<String> =
         [service.key, &extras.container_name].into_iter().filter(|name| !name.is_empty()).map(str::to_owned).collect();
@@ -118,7 +118,7 @@ pub(crate) fn add_container_names(input: &Input<'_>, services: &mut [Service<'_>
     collect(&input.project.root, &mut words);
     for service in services {
         let Some(name) = words.get(format!("{}-{}-1", input.stack(), service.key).as_str()) else { continue };
-        let networks = service.wish.spec.task.networks.iter_mut();
+        let networks = service.requested.spec.task.networks.iter_mut();
         for network in networks.filter(|network| !HOST_NETWORKS.contains(&network.target.as_str())) {
             add_alias(&mut network.aliases, name);
         }
@@ -129,7 +129,7 @@ pub(crate) fn add_container_names(input: &Input<'_>, services: &mut [Service<'_>
 pub(crate) fn warn_of_split_host(input: &Input<'_>, services: &[Service<'_>]) {
     const WITH: &str = "skep.place.with";
     let mut unplaced = services.iter().filter(|service| {
-        let spec = &service.wish.spec;
+        let spec = &service.requested.spec;
         let is_placed =
             spec.mode == Mode::Global || spec.labels.contains_key(WITH) || spec.task.constraints().next().is_some();
         !is_placed && spec.networks().iter().any(|network| network.target == HOST)
@@ -145,7 +145,7 @@ pub(crate) fn warn_of_split_host(input: &Input<'_>, services: &[Service<'_>]) {
 pub(crate) fn add_links(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<()> {
     let mut links = Vec::new();
     for service in services.iter() {
-        let networks = &service.wish.spec.task.networks;
+        let networks = &service.requested.spec.task.networks;
         links.extend(service.node.list("links").iter().map(|link| (link, networks.clone())));
     }
     for (link, networks) in links {
@@ -156,7 +156,7 @@ pub(crate) fn add_links(input: &Input<'_>, services: &mut [Service<'_>]) -> Resu
         };
         let mut is_reached = false;
         for service in services.iter_mut() {
-            for network in service.wish.spec.task.networks.iter_mut().filter(|network| is_shared(network)) {
+            for network in service.requested.spec.task.networks.iter_mut().filter(|network| is_shared(network)) {
                 if service.key == key {
                     add_alias(&mut network.aliases, alias);
                     is_reached = true;
@@ -178,7 +178,8 @@ pub(crate) fn of_stack(input: &Input<'_>, services: &[Service<'_>]) -> Result<Ve
     let mut networks: BTreeMap<String, NetworkSpec> = BTreeMap::new();
     for (key, node) in input.project.root.map("networks").filter(|(_, node)| !node.flag("external")) {
         let name = name_of(input, key);
-        let is_used = services.iter().flat_map(|service| service.wish.spec.networks()).any(|used| used.target == name);
+        let is_used =
+            services.iter().flat_map(|service| service.requested.spec.networks()).any(|used| used.target == name);
         if !is_used || HOST_NETWORKS.contains(&name.as_str()) {
             continue;
         }

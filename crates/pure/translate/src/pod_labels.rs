@@ -17,7 +17,7 @@ const NOT_MOVED: [&str; 4] = ["skep.image.", "skep.cron", INIT, SIDECARS];
 
 pub(crate) fn merge(input: &Input<'_>, member: &mut Service<'_>, main: &mut ServiceSpec) -> Result<()> {
     let subject = format!("{} runs in the tasks of {}", member.key, main.short_name());
-    let labels = &mut member.wish.spec.labels;
+    let labels = &mut member.requested.spec.labels;
     if labels.keys().any(|key| is_label_of_a_proxy(key)) {
         name_traefik_services(labels);
         name_traefik_services(&mut main.labels);

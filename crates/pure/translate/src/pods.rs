@@ -10,7 +10,7 @@ use skep_compose::Node;
 use skep_model::lifecycle::{ContainerRole, Dependency, WaitUntil};
 use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
 use skep_model::stack::Condition;
-use skep_model::stack::wish::ServiceWish;
+use skep_model::stack::request::ServiceRequest;
 
 use crate::input::{Input, Result, Service};
 use crate::pod_labels;
@@ -52,8 +52,9 @@ pub(crate) fn group(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<(
             }
         }
         let Some(main) = main_of(index).filter(|main| *main != index) else { continue };
-        let pid_of = joined(node, "pid").map(|(owner, _)| services[positions[owner]].wish.spec.short_name().to_owned());
-        let main = services[main].wish.spec.clone();
+        let pid_of =
+            joined(node, "pid").map(|(owner, _)| services[positions[owner]].requested.spec.short_name().to_owned());
+        let main = services[main].requested.spec.clone();
         join(input, &mut services[index], &main, pid_of)?;
     }
     Ok(())
@@ -62,7 +63,7 @@ pub(crate) fn group(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<(
 fn join(input: &Input<'_>, service: &mut Service<'_>, main: &ServiceSpec, pid_of: Option<String>) -> Result<()> {
     let (key, owner) = (service.key, main.short_name());
     let subject = format!("{key} runs in the tasks of {owner}");
-    let spec = &mut service.wish.spec;
+    let spec = &mut service.requested.spec;
     let role = match spec.mode {
         Mode::ReplicatedJob { total_completions: 1, .. } => ContainerRole::Init,
         Mode::Replicated { replicas: 1 } => ContainerRole::Guest,
@@ -88,7 +89,7 @@ fn join(input: &Input<'_>, service: &mut Service<'_>, main: &ServiceSpec, pid_of
     let lifecycle = &mut spec.pod_mut().main;
     lifecycle.role = role;
     lifecycle.pid_of = pid_of;
-    service.wish.member_of = Some(main.name.clone());
+    service.requested.member_of = Some(main.name.clone());
     Ok(())
 }
 
@@ -96,31 +97,32 @@ fn join(input: &Input<'_>, service: &mut Service<'_>, main: &ServiceSpec, pid_of
 pub(crate) fn merge(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<()> {
     order_containers(services);
     for index in 0..services.len() {
-        let Some(name) = &services[index].wish.member_of else { continue };
-        let main = services.iter().position(|service| service.wish.spec.name == *name).unwrap_or(index);
+        let Some(name) = &services[index].requested.member_of else { continue };
+        let main = services.iter().position(|service| service.requested.spec.name == *name).unwrap_or(index);
         let Ok([member, main]) = services.get_disjoint_mut([index, main]) else { continue };
-        pod_labels::merge(input, member, &mut main.wish.spec)?;
-        merge_networks(input, member, &mut main.wish.spec)?;
-        merge_rollout(&mut member.wish, &mut main.wish);
+        pod_labels::merge(input, member, &mut main.requested.spec)?;
+        merge_networks(input, member, &mut main.requested.spec)?;
+        merge_rollout(&mut member.requested, &mut main.requested);
     }
     Ok(())
 }
 
 /// Turns the gates inside a pod into dependencies of containers, and points those from outside at the whole pod.
 fn order_containers(services: &mut [Service<'_>]) {
-    let place = |wish: &ServiceWish| {
-        (wish.member_of.as_ref().unwrap_or(&wish.spec.name).clone(), wish.spec.short_name().to_owned())
+    let place = |requested: &ServiceRequest| {
+        (requested.member_of.as_ref().unwrap_or(&requested.spec.name).clone(), requested.spec.short_name().to_owned())
     };
-    let places =
-        BTreeMap::from_iter(services.iter().map(|service| (service.wish.spec.name.clone(), place(&service.wish))));
-    for Service { wish, .. } in services {
-        let (own_task, _) = place(wish);
-        for mut gate in std::mem::take(&mut wish.gates) {
+    let places = BTreeMap::from_iter(
+        services.iter().map(|service| (service.requested.spec.name.clone(), place(&service.requested))),
+    );
+    for Service { requested, .. } in services {
+        let (own_task, _) = place(requested);
+        for mut gate in std::mem::take(&mut requested.gates) {
             match places.get(&gate.service) {
                 Some((task, container)) if *task == own_task => {
                     let wait =
                         if gate.condition == Condition::Started { WaitUntil::Running } else { WaitUntil::Started };
-                    wish.spec.pod_mut().main.after.push(Dependency { container: container.clone(), wait });
+                    requested.spec.pod_mut().main.after.push(Dependency { container: container.clone(), wait });
                     continue;
                 }
                 // A pod is healthy once all its containers have started or completed.
@@ -129,13 +131,13 @@ fn order_containers(services: &mut [Service<'_>]) {
                 }
                 Some(_) | None => {}
             }
-            wish.gates.push(gate);
+            requested.gates.push(gate);
         }
     }
 }
 
 fn merge_networks(input: &Input<'_>, member: &mut Service<'_>, main: &mut ServiceSpec) -> Result<()> {
-    let spec = &mut member.wish.spec;
+    let spec = &mut member.requested.spec;
     for network in std::mem::take(&mut spec.task.networks) {
         match main.task.networks.iter_mut().find(|own| own.target == network.target) {
             Some(own) if own.address.is_some() && network.address.is_some() => {
@@ -155,7 +157,7 @@ fn merge_networks(input: &Input<'_>, member: &mut Service<'_>, main: &mut Servic
     Ok(())
 }
 
-fn merge_rollout(member: &mut ServiceWish, main: &mut ServiceWish) {
+fn merge_rollout(member: &mut ServiceRequest, main: &mut ServiceRequest) {
     for gate in std::mem::take(&mut member.gates) {
         if !main.gates.contains(&gate) {
             main.gates.push(gate);

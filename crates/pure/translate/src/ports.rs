@@ -19,7 +19,7 @@ pub(crate) fn publish(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
     let mut taken: BTreeSet<u16> = all.filter_map(|port| string(port, "published").parse().ok()).collect();
     let mut on_mesh: BTreeMap<(u16, Protocol), &str> = BTreeMap::new();
     for service in services {
-        let (node, spec) = (service.node, &mut service.wish.spec);
+        let (node, spec) = (service.node, &mut service.requested.spec);
         let mode = input
             .choice(node.get("deploy").unwrap_or(node), "endpoint_mode", &ENDPOINT_MODES)?
             .unwrap_or(ResolutionMode::Vip);

@@ -7,7 +7,7 @@ use skep_compose::{Entry, FileError, Files, Node, Problem, ProblemKind, Project,
 use skep_model::extras::volumes::SLOT_SUFFIX;
 use skep_model::stack::Source;
 use skep_model::stack::previews::PreviewIdentity;
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 use skep_model::storage::data_folder;
 use skep_model::task::{Mount, MountKind};
 
@@ -77,7 +77,7 @@ impl Screened<'_> {
 /// `may_compare` is false for a caller who must not learn whether a value is production's.
 pub fn check_shell(
     of_shell: &BTreeMap<String, String>,
-    wish: &StackWish,
+    requested: &StackRequest,
     production: &Source,
     may_compare: bool,
 ) -> Result<(), Problem> {
@@ -86,11 +86,11 @@ pub fn check_shell(
         let stored = production.variables.get(name);
         let is_same = stored.is_some_and(|other| other.value == *value)
             || local.get(name).is_some_and(|other| other.value == *value);
-        let mut images = wish.services.values().flat_map(|service| service.spec.task.named_images());
+        let mut images = requested.services.values().flat_map(|service| service.spec.task.named_images());
         let is_harmless = OF_ANY_SHELL.contains(&name.as_str()) || images.any(|image| image.contains(value));
         stored.is_some_and(|other| other.is_secret) || (may_compare && is_same && !is_harmless)
     };
-    let used = of_shell.iter().filter(|(name, _)| !wish.source.variables.contains_key(*name));
+    let used = of_shell.iter().filter(|(name, _)| !requested.source.variables.contains_key(*name));
     let names = Vec::from_iter(used.filter(is_of_production).map(|(name, _)| name.as_str()));
     if names.is_empty() {
         return Ok(());

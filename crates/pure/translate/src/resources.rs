@@ -9,7 +9,7 @@ use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string};
 
 pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>) -> Result<()> {
-    let task = &mut service.wish.spec.task;
+    let task = &mut service.requested.spec.task;
     task.resources = Some(requirements(input, service.node)?);
     task.placement = Some(placement(input, service.node)?);
     Ok(())

@@ -16,8 +16,8 @@ use skep_model::secret::SecretBytes;
 use skep_model::seed::SINGLE_FILE;
 use skep_model::service::Service;
 use skep_model::shipped::{Archive, Entry, FileTree};
-use skep_model::stack::tree::{Tree, TreeWish};
-use skep_model::stack::wish::ArchiveWish;
+use skep_model::stack::request::ArchiveRequest;
+use skep_model::stack::tree::{Tree, TreeRequest};
 use skep_model::stack::{Origin, Revision, Source};
 use skep_model::task::ContainerSpec;
 use skep_model::volume::mounts;
@@ -81,7 +81,7 @@ pub(crate) fn encode(
     reader: &Reader<'_>,
     given: &Bundle,
     mut kept: Vec<Kept>,
-    trees: &[TreeWish],
+    trees: &[TreeRequest],
     monitor: Option<Duration>,
 ) -> Result<Source, Problem> {
     let mut bundle = Bundle {
@@ -108,7 +108,7 @@ pub(crate) fn encode(
     let files = compose_files.map(|file| (bundle.key_of(&file.path), file.text.clone())).collect();
     let built = project.services().filter(|(key, _)| given.images.contains_key(*key));
     let recipes = built.filter_map(|(key, service)| Some((key.to_owned(), recipe(service.get("build")?)))).collect();
-    let trees = trees.iter().map(|wish| wish.tree.clone()).collect();
+    let trees = trees.iter().map(|requested| requested.tree.clone()).collect();
     let is_used = |path: &str| {
         bundle.files.contains_key(&bundle.key_of(path))
             || kept.iter().any(|file| file.place == Place::Secret && file.path == path)
@@ -331,7 +331,7 @@ impl Bundle {
                     }
                     match &files.ok_or_else(lost)?.archive {
                         Archive::Image(id) => {
-                            _ = self.archives.insert(file.path.clone(), ArchiveWish::Layer(id.clone()))
+                            _ = self.archives.insert(file.path.clone(), ArchiveRequest::Layer(id.clone()))
                         }
                         Archive::Config { id, .. } => {
                             let tree = config(id).and_then(|data| FileTree::decode(&data.0).ok()).ok_or_else(lost)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_compose::{Node, Problem};
 use skep_model::stack::MAX_SERVICES;
-use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::request::{ServiceRequest, StackRequest};
 use skep_model::validate;
 
 use crate::build::{self, Build};
@@ -26,7 +26,7 @@ const SHORTEST_HIDDEN: usize = 4;
 /// A project as a stack.
 #[derive(Clone, Debug)]
 pub struct Translation {
-    pub wish: StackWish,
+    pub requested: StackRequest,
     /// Builds whose images are not in [`Bundle::images`] yet. Each comes after those that it needs.
     pub builds: Vec<Build>,
     /// Names of the Compose files and env files that were read, in that order.
@@ -63,12 +63,12 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     keys::check(&input)?;
     variables::check_places(&input)?;
 
-    let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
+    let mut requested = StackRequest { name: project.name.clone(), ..StackRequest::default() };
     let local = LocalFiles::read(&input)?;
-    let mut services = services(&input, &local, &mut wish)?;
+    let mut services = services(&input, &local, &mut requested)?;
     let shipped = local.shipped();
     let withheld;
-    (wish.trees, withheld) = local.finish();
+    (requested.trees, withheld) = local.finish();
     let mut images = build::assign_images(&input, &mut services)?;
     if bundle.preview.is_some() {
         images.builds.iter_mut().for_each(|build| build.hidden_files = Some(project.unread_files.clone()));
@@ -79,8 +79,8 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     networks::add_links(&input, &mut services)?;
     networks::add_container_names(&input, &mut services);
     networks::warn_of_split_host(&input, &services);
-    wish.networks = networks::of_stack(&input, &services)?;
-    wish.external_volumes = mounts::external_volumes(&input);
+    requested.networks = networks::of_stack(&input, &services)?;
+    requested.external_volumes = mounts::external_volumes(&input);
     ports::publish(&input, &mut services)?;
     pods::group(&input, &mut services)?;
     volumes_from::inherit(&input, &mut services)?;
@@ -90,17 +90,17 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     pods::merge(&input, &mut services)?;
     for service in services {
         check_service(&input, &service)?;
-        let name = service.wish.spec.name.clone();
-        if wish.services.insert(name.clone(), service.wish).is_some() {
+        let name = service.requested.spec.name.clone();
+        if requested.services.insert(name.clone(), service.requested).is_some() {
             return Err(input.refuse_key(service.node, format!("two services would be named {name}: rename one")));
         }
     }
-    variables::reveal(&input, &mut wish, &mut images.builds)?;
-    wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees, monitor)?;
-    variables::warn(&input, &wish.source);
-    wish.lost_variables = variables::lost(&input, &wish.source);
+    variables::reveal(&input, &mut requested, &mut images.builds)?;
+    requested.source = source::encode(&project, reader, bundle, input.kept.take(), &requested.trees, monitor)?;
+    variables::warn(&input, &requested.source);
+    requested.lost_variables = variables::lost(&input, &requested.source);
     let files = project.files.iter().map(|file| file.name.clone()).collect();
-    Ok(Translation { wish, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
+    Ok(Translation { requested, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
 }
 
 fn check_project(input: &Input<'_>) -> Result<()> {
@@ -115,12 +115,12 @@ fn check_project(input: &Input<'_>) -> Result<()> {
 }
 
 /// Translates the keys that concern only their own service. Adds the secrets and configs that they use to `stack`.
-fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackWish) -> Result<Vec<Service<'a>>> {
+fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackRequest) -> Result<Vec<Service<'a>>> {
     let awaited = lifecycle::awaited(input);
     let mut services = Vec::new();
     for (key, node) in input.project.services() {
-        let mut service = Service { key, node, wish: ServiceWish::default() };
-        service.wish.spec.name = names::scoped(input.stack(), key);
+        let mut service = Service { key, node, requested: ServiceRequest::default() };
+        service.requested.spec.name = names::scoped(input.stack(), key);
         container::translate(input, &mut service)?;
         host::translate(input, &mut service)?;
         resources::translate(input, &mut service)?;
@@ -136,7 +136,7 @@ fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackWish
 
 /// Runs the checks of the swarm's API here, where a refusal can have a place: the key that it names, else the service.
 fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
-    let spec = &service.wish.spec;
+    let spec = &service.requested.spec;
     let Err(invalid) = validate::service(spec) else { return Ok(()) };
     // A label may need a volume that only the image names. The swarm knows the image, and checks again.
     let mut with_volume = spec.clone();

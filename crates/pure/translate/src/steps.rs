@@ -11,7 +11,7 @@ use skep_model::STACK_LABEL;
 use skep_model::extras::Extras;
 use skep_model::lifecycle::ContainerRole;
 use skep_model::service::{Mode, ServiceSpec};
-use skep_model::stack::wish::{ServiceWish, VolumesFrom};
+use skep_model::stack::request::{ServiceRequest, VolumesFrom};
 use skep_model::stack::{Condition, Gate};
 use skep_model::task::ContainerSpec;
 use skep_model::volume::mounts::SCOPE_LABEL;
@@ -28,19 +28,20 @@ const SLOT: &str = "{{.Task.Slot}}";
 pub(crate) fn add<'a>(input: &Input<'a>, images: &Images, services: &mut Vec<Service<'a>>) -> Result<()> {
     let mut jobs = Vec::new();
     let mut copied_bytes = 0;
-    for service in services.iter_mut().filter(|service| service.wish.spec.mode != Mode::Replicated { replicas: 0 }) {
-        let mut is_init = service.wish.member_of.is_some();
+    for service in services.iter_mut().filter(|service| service.requested.spec.mode != Mode::Replicated { replicas: 0 })
+    {
+        let mut is_init = service.requested.member_of.is_some();
         for (index, step) in service.node.list("pre_start").iter().enumerate() {
             is_init |= step.flag("per_replica");
-            copied_bytes += service.wish.files.iter().map(|files| local::size(&files.archive)).sum::<usize>();
+            copied_bytes += service.requested.files.iter().map(|files| local::size(&files.archive)).sum::<usize>();
             local::check_total(input, step, copied_bytes)?;
             if jobs.len() == skep_model::stack::MAX_SERVICES {
                 return Err(input.refuse(step, "the stack has too many steps: each counts as a service"));
             }
             let name = names::scoped(input.stack(), &format!("{}-pre-start-{}", service.key, index + 1));
-            let wish = job(input, images, service, step, name.clone(), is_init)?;
-            jobs.push(Service { key: service.key, node: step, wish });
-            service.wish.gates.push(Gate { service: name, condition: Condition::Completed, restarts: false });
+            let requested = job(input, images, service, step, name.clone(), is_init)?;
+            jobs.push(Service { key: service.key, node: step, requested });
+            service.requested.gates.push(Gate { service: name, condition: Condition::Completed, restarts: false });
         }
     }
     services.append(&mut jobs);
@@ -54,9 +55,9 @@ fn job(
     step: &Node,
     name: String,
     is_init: bool,
-) -> Result<ServiceWish> {
-    let mut wish = service.wish.clone();
-    let ServiceSpec { mut labels, mut task, mode, .. } = wish.spec;
+) -> Result<ServiceRequest> {
+    let mut requested = service.requested.clone();
+    let ServiceSpec { mut labels, mut task, mode, .. } = requested.spec;
     labels.retain(|key, _| key == STACK_LABEL || key == SCOPE_LABEL || key == skep_model::user_namespace::LABEL);
     task.pod = None;
     let mode = if is_init { mode } else { Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 } };
@@ -66,10 +67,10 @@ fn job(
         task.resources
             .iter_mut()
             .for_each(|resources| (resources.reservations, resources.generic) = (None, Vec::new()));
-        wish.member_of.get_or_insert_with(|| service.wish.spec.name.clone());
+        requested.member_of.get_or_insert_with(|| service.requested.spec.name.clone());
         // The step prepares the volumes of the service's image, too.
-        wish.volumes_from.push(VolumesFrom {
-            service: service.wish.spec.name.clone(),
+        requested.volumes_from.push(VolumesFrom {
+            service: service.requested.spec.name.clone(),
             is_read_only: false,
             is_by_slot: true,
         });
@@ -83,15 +84,15 @@ fn job(
     }
     let own_image = given(step, "image").filter(|image| Some(scalar(image)) != service.node.get("image").map(scalar));
     set_process(step, own_image.is_some(), &mut task.container);
-    wish.spec = ServiceSpec { name, labels, mode, task, ..ServiceSpec::default() };
+    requested.spec = ServiceSpec { name, labels, mode, task, ..ServiceSpec::default() };
     if is_init {
-        wish.spec.pod_mut().main.role = ContainerRole::Init;
+        requested.spec.pod_mut().main.role = ContainerRole::Init;
     }
     match own_image {
-        Some(image) => images.assign(input, image, &mut wish)?,
-        None => crate::build::label_image(&mut wish),
+        Some(image) => images.assign(input, image, &mut requested)?,
+        None => crate::build::label_image(&mut requested),
     }
-    Ok(wish)
+    Ok(requested)
 }
 
 fn set_process(step: &Node, has_own_image: bool, container: &mut ContainerSpec) {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use skep_compose::{Files, Node, Problem};
 use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
 use skep_model::stack::Source;
+use skep_model::stack::request::{BlobRequest, StackRequest};
 use skep_model::stack::variables::{SECRET_FOLDER, VariableChange, Variables};
-use skep_model::stack::wish::{BlobWish, StackWish};
 use skep_model::task::FileTarget;
 use skep_model::text::nearest;
 
@@ -52,15 +52,15 @@ fn check_below<'a>(input: &Input<'_>, node: &'a Node, keys: &mut Vec<&'a str>) -
 }
 
 /// Replaces the placeholders, which are left only in variables and secrets.
-pub(crate) fn reveal(input: &Input<'_>, wish: &mut StackWish, builds: &mut [Build]) -> Result<()> {
+pub(crate) fn reveal(input: &Input<'_>, requested: &mut StackRequest, builds: &mut [Build]) -> Result<()> {
     let variables = &input.bundle.stack_variables;
     if !variables.values().any(|variable| variable.is_secret) {
         return Ok(());
     }
-    move_into_secrets(input, wish);
+    move_into_secrets(input, requested);
     let mut budget = MAX_REVEALED_BYTES;
     let value = |name: &str| variables.get(name).map_or("", |variable| &variable.value);
-    for secret in wish.secrets.values_mut() {
+    for secret in requested.secrets.values_mut() {
         let is_template = secret.templating.is_some();
         let text =
             |name: &str| Ok(if is_template { crate::template::literal(value(name)) } else { value(name).to_owned() });
@@ -80,14 +80,14 @@ pub(crate) fn reveal(input: &Input<'_>, wish: &mut StackWish, builds: &mut [Buil
         .try_for_each(|data| fill_in(data, &mut budget, &for_build))
 }
 
-fn move_into_secrets(input: &Input<'_>, wish: &mut StackWish) {
-    for service in wish.services.values_mut() {
+fn move_into_secrets(input: &Input<'_>, requested: &mut StackRequest) {
+    for service in requested.services.values_mut() {
         for line in service.spec.task.container.env.extract_if(.., |line| split(line).is_some()) {
             let (variable, value) = line.split_once('=').unwrap_or_default();
             let name = names::of_part(&service.spec.name, variable);
             let templating = value.contains("{{").then(|| TEMPLATING_GOLANG.to_owned());
             let labels = input.labels(&Node::default());
-            wish.secrets.insert(name.clone(), BlobWish { labels, data: SecretBytes(value.into()), templating });
+            requested.secrets.insert(name.clone(), BlobRequest { labels, data: SecretBytes(value.into()), templating });
             let target = format!("{SECRET_FOLDER}{variable}");
             service
                 .secrets

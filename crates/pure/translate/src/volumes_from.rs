@@ -5,7 +5,7 @@ use skep_compose::Node;
 use skep_model::extras::volumes::is_mounted;
 use skep_model::path::clean;
 use skep_model::service::Mode;
-use skep_model::stack::wish::{ServiceWish, VolumesFrom};
+use skep_model::stack::request::{ServiceRequest, VolumesFrom};
 use skep_model::task::MountKind;
 use skep_model::volume::mounts::{REPLICAS_LABEL, follows_homes};
 
@@ -29,10 +29,10 @@ pub(crate) fn inherit(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
         let (index, sources) = waiting.remove(next);
         // As in Docker, the service's own mounts win, and then those of the last source.
         for (item, source) in sources.into_iter().rev() {
-            let source = services[source].wish.clone();
+            let source = services[source].requested.clone();
             copied_bytes += source.files.iter().map(|files| local::size(&files.archive)).sum::<usize>();
             local::check_total(input, item, copied_bytes)?;
-            copy(input, item, source, &mut services[index].wish)?;
+            copy(input, item, source, &mut services[index].requested)?;
         }
     }
     Ok(())
@@ -45,11 +45,13 @@ fn find_source(input: &Input<'_>, services: &[Service<'_>], item: &Node) -> Resu
     found.ok_or_else(|| input.refuse(item, "volumes_from must name a service of this project, as NAME or NAME:ro"))
 }
 
-fn copy(input: &Input<'_>, item: &Node, source: ServiceWish, wish: &mut ServiceWish) -> Result<()> {
-    let task_of = |wish: &ServiceWish| wish.member_of.clone().unwrap_or_else(|| wish.spec.name.clone());
+fn copy(input: &Input<'_>, item: &Node, source: ServiceRequest, requested: &mut ServiceRequest) -> Result<()> {
+    let task_of =
+        |requested: &ServiceRequest| requested.member_of.clone().unwrap_or_else(|| requested.spec.name.clone());
     // A service without replicas is the template of a sidecar.
-    let is_in_same_task = task_of(&source) == task_of(wish) || wish.spec.mode == Mode::Replicated { replicas: 0 };
-    if !is_in_same_task && follows_homes(&source.spec) != follows_homes(&wish.spec) {
+    let is_in_same_task =
+        task_of(&source) == task_of(requested) || requested.spec.mode == Mode::Replicated { replicas: 0 };
+    if !is_in_same_task && follows_homes(&source.spec) != follows_homes(&requested.spec) {
         let reason = "only one of the two services has volumes on every node, so they would not see the same files";
         return Err(input.refuse(item, format!("{reason}: give both the same mode and skep.volume.scope")));
     }
@@ -58,26 +60,27 @@ fn copy(input: &Input<'_>, item: &Node, source: ServiceWish, wish: &mut ServiceW
         is_read_only: scalar(item).ends_with(":ro"),
         is_by_slot: is_in_same_task || !follows_homes(&source.spec),
     };
-    if !from.is_by_slot && matches!(wish.spec.mode, Mode::Replicated { replicas: 2.. }) {
-        wish.spec.labels.entry(REPLICAS_LABEL.to_owned()).or_insert_with(|| "together".to_owned());
+    if !from.is_by_slot && matches!(requested.spec.mode, Mode::Replicated { replicas: 2.. }) {
+        requested.spec.labels.entry(REPLICAS_LABEL.to_owned()).or_insert_with(|| "together".to_owned());
     }
     let is_free = |target: &str| {
         let target = clean(target);
-        !is_mounted(&wish.spec.task.container, &target) && wish.files.iter().all(|files| clean(&files.target) != target)
+        !is_mounted(&requested.spec.task.container, &target)
+            && requested.files.iter().all(|files| clean(&files.target) != target)
     };
     let mounts = source.spec.task.mounts().filter(|mount| mount.kind != MountKind::Tmpfs && is_free(&mount.target));
     let mounts = Vec::from_iter(mounts.map(|mount| from.inherit(mount)));
     let files = Vec::from_iter(source.files.into_iter().filter(|files| is_free(&files.target)));
-    wish.spec.task.container.mounts.extend(mounts);
-    wish.files.extend(files);
+    requested.spec.task.container.mounts.extend(mounts);
+    requested.files.extend(files);
     let indirect = source.volumes_from.into_iter().map(|further| VolumesFrom {
         is_read_only: further.is_read_only || from.is_read_only,
         is_by_slot: further.is_by_slot && from.is_by_slot,
         ..further
     });
     for source in std::iter::once(from.clone()).chain(indirect) {
-        if wish.volumes_from.iter().all(|known| known.service != source.service) {
-            wish.volumes_from.push(source);
+        if requested.volumes_from.iter().all(|known| known.service != source.service) {
+            requested.volumes_from.push(source);
         }
     }
     Ok(())

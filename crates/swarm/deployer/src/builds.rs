@@ -18,7 +18,7 @@ use skep_model::stack::git::DeployOptions;
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
-use skep_node::happenings::BuildLog;
+use skep_node::timeline_events::BuildLog;
 use skep_translate::{Build, Upload};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

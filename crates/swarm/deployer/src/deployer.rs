@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use skep_access::git::{check_wish, roles_of_commit};
+use skep_access::git::{check_git_request, roles_of_commit};
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
 use skep_compose::{MemoryFiles, Problem, load_variables};
@@ -15,7 +15,7 @@ use skep_model::images::BuildHost;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::stack::Origin;
-use skep_model::stack::git::{CommitFiles, DeployOptions, GitSource, GitWish};
+use skep_model::stack::git::{CommitFiles, DeployOptions, GitDeployRequest, GitSource};
 use skep_model::task::Placement;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_model::{Labels, NodeId};
@@ -185,12 +185,12 @@ impl Deployer {
         let (view, of_shell) = (self.node.view()?, bundle.variables.clone());
         let mut translation = self.load(bundle, base, options).await?.map_err(refused)?;
         if let Some(production) =
-            view.as_preview(&translation.wish.name).and_then(|preview| view.current_files(preview.production))
+            view.as_preview(&translation.requested.name).and_then(|preview| view.current_files(preview.production))
         {
             let may_compare = author.caller.role.may_change(&production.stack);
-            skep_translate::check_shell(&of_shell, &translation.wish, &production.source, may_compare)
+            skep_translate::check_shell(&of_shell, &translation.requested, &production.source, may_compare)
                 .map_err(refused)?;
-            let shared = skep_translate::shared_values(&translation.wish.source, &production.source);
+            let shared = skep_translate::shared_values(&translation.requested.source, &production.source);
             translation.warnings.extend(shared.filter(|_| may_compare).map(Problem::new));
         }
         if purpose == Purpose::Deploy {
@@ -201,7 +201,7 @@ impl Deployer {
             takes_back_writers: options.takes_back_writers,
             credentials: options.registry_logins.clone(),
             default_network_options: host.network_options(),
-            ..Deployment::new(translation.wish, author.name())
+            ..Deployment::new(translation.requested, author.name())
         };
         let warnings = translation.warnings.iter().map(Problem::to_string).collect();
         Ok(Ready { deployment, warnings, commit: String::new(), files: None })
@@ -214,16 +214,16 @@ impl Deployer {
         host: &dyn Host,
         author: &Author,
         stack: &str,
-        wish: &GitWish,
+        requested: &GitDeployRequest,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
         self.node.view()?;
-        let remote = self.remote(author, stack, wish).await?;
+        let remote = self.remote(author, stack, requested).await?;
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
-        let loaded = self.load_commit(stack, wish, remote, &head).await?;
-        self.prepare_commit(host, author, stack, wish, loaded, purpose).await
+        let loaded = self.load_commit(stack, requested, remote, &head).await?;
+        self.prepare_commit(host, author, stack, requested, loaded, purpose).await
     }
 
     /// Returns those of these registries that the images or builds of a branch's present commit name.
@@ -232,19 +232,19 @@ impl Deployer {
         &self,
         author: &Author,
         stack: &str,
-        wish: &GitWish,
+        requested: &GitDeployRequest,
         mut registries: Vec<String>,
     ) -> Result<Vec<String>, NodeError> {
         let view = self.node.view()?;
-        let remote = self.remote(author, stack, wish).await?;
+        let remote = self.remote(author, stack, requested).await?;
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
         let _permit = self.fetches.acquire().await;
-        let (commit, stack, wish) = (Commit::fetch(remote, &head).await?, stack.to_owned(), wish.clone());
+        let (commit, stack, requested) = (Commit::fetch(remote, &head).await?, stack.to_owned(), requested.clone());
         blocking(move || {
-            let (_, translation) = collect(&view, &commit, stack, &wish).map_err(refused)?;
-            let images = translation.wish.services.values().flat_map(|service| service.spec.task.named_images());
+            let (_, translation) = collect(&view, &commit, stack, &requested).map_err(refused)?;
+            let images = translation.requested.services.values().flat_map(|service| service.spec.task.named_images());
             let pulled = BTreeSet::from_iter(images.filter_map(|image| Some(image.parse::<Reference>().ok()?.domain)));
             let is_base = |registry: &str, build: &skep_translate::Build| {
                 let file = crate::context::first_text(&commit, std::slice::from_ref(&build.dockerfile))
@@ -265,16 +265,21 @@ impl Deployer {
     }
 
     /// Checks that the author may read the repository, and prepares the use of git.
-    pub(crate) async fn remote(&self, author: &Author, stack: &str, wish: &GitWish) -> Result<Remote, NodeError> {
+    pub(crate) async fn remote(
+        &self,
+        author: &Author,
+        stack: &str,
+        requested: &GitDeployRequest,
+    ) -> Result<Remote, NodeError> {
         let [of_preview, _] = roles_of_commit(&self.node.view()?, stack, &author.caller.role);
-        check_wish(&author.caller.role.clone().union(of_preview), stack, wish).map_err(node_error)?;
+        check_git_request(&author.caller.role.clone().union(of_preview), stack, requested).map_err(node_error)?;
         // A daemon that was killed has left its folders.
         let emptied = self.is_folder_emptied.get_or_try_init(|| {
             let folder = self.folder.clone();
             blocking(move || skep_os::file::empty_directory(&folder))
         });
         emptied.await.map_err(NodeError::file("empty", &self.folder))?;
-        Remote::open(&self.folder, &author.caller.role, wish).await
+        Remote::open(&self.folder, &author.caller.role, requested).await
     }
 
     /// Makes the leader look for a newer commit if it builds one, because that build has the stack's turn.
@@ -290,7 +295,7 @@ impl Deployer {
     pub(crate) async fn load_commit(
         &self,
         stack: &str,
-        wish: &GitWish,
+        requested: &GitDeployRequest,
         remote: Remote,
         head: &Head,
     ) -> Result<Loaded, GitError> {
@@ -298,9 +303,9 @@ impl Deployer {
             let _permit = self.fetches.acquire().await;
             Arc::new(Commit::fetch(remote, head).await?)
         };
-        let (view, stack, wish) = (self.node.view()?, stack.to_owned(), wish.clone());
+        let (view, stack, requested) = (self.node.view()?, stack.to_owned(), requested.clone());
         let loaded = blocking(move || {
-            let (bundle, translation) = collect(&view, &commit, stack, &wish)?;
+            let (bundle, translation) = collect(&view, &commit, stack, &requested)?;
             translation.builds.iter().for_each(|build| builds::note_files(&commit, build));
             Ok(Loaded { files: commit.files(), commit, bundle, translation })
         });
@@ -313,7 +318,7 @@ impl Deployer {
         host: &dyn Host,
         author: &Author,
         stack: &str,
-        wish: &GitWish,
+        requested: &GitDeployRequest,
         Loaded { commit, mut bundle, translation, files }: Loaded,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
@@ -321,7 +326,7 @@ impl Deployer {
         let stored = view.registry_logins(stack);
         let [role, _] = roles_of_commit(&view, stack, &author.caller.role);
         let builder = &Author { label: author.label.clone(), caller: Caller { role, ..author.caller.clone() } };
-        let options = &self.without_expired_logins(&stored, wish.options.clone()).await;
+        let options = &self.without_expired_logins(&stored, requested.options.clone()).await;
         let mut warnings = Vec::new();
         if purpose == Purpose::Deploy {
             for (place, builds) in
@@ -329,7 +334,7 @@ impl Deployer {
             {
                 let start = |request| host.build(builder, place.node.as_deref(), request);
                 for build in &builds {
-                    let log = self.node.happenings().build_of(&build.image);
+                    let log = self.node.timeline_queue().build_of(&build.image);
                     let built = builds::run(&start, &builder.caller.role, &commit, build, options, log).await?;
                     bundle.add_image(&build.service, &built.id);
                     warnings.extend(built.warning);
@@ -396,25 +401,31 @@ pub(crate) fn load_on(
     }
     let mut translated = skep_translate::translate(&bundle, monitor);
     if let (Ok(translation), Some(preview)) = (&mut translated, view.as_preview(&stack)) {
-        translation.wish.private_files_of_production =
+        translation.requested.private_files_of_production =
             skep_translate::private_files_in_volumes(&view.revisions(preview.production));
     }
     Ok(translated)
 }
 
-/// Loads the project at the wish's path. It gets no variable of the daemon, and no file outside the commit. Blocks.
-fn collect(view: &View, commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Translation), Problem> {
-    let (working_directory, files) = commit.project(&wish.address.path).map_err(Problem::new)?;
+/// Loads the project at the request's path. It gets no variable of the daemon, and no file outside the commit. Blocks.
+fn collect(
+    view: &View,
+    commit: &Commit,
+    stack: String,
+    requested: &GitDeployRequest,
+) -> Result<(Bundle, Translation), Problem> {
+    let (working_directory, files) = commit.project(&requested.address.path).map_err(Problem::new)?;
     let stack_variables = view.stack_variables(&stack);
     let preview = view.as_preview(&stack).map(|preview| preview.identity());
     let options = skep_compose::Options {
         working_directory,
         files,
         name: Some(stack),
-        profiles: wish.profiles.clone(),
+        profiles: requested.profiles.clone(),
         ..skep_compose::Options::default()
     };
-    let variables = load_variables(&MemoryFiles::new().with_file(ENV_FILE, &wish.env_file.0), &[ENV_FILE.to_owned()])?;
+    let variables =
+        load_variables(&MemoryFiles::new().with_file(ENV_FILE, &requested.env_file.0), &[ENV_FILE.to_owned()])?;
     let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
     skep_translate::collect(commit, &Request { options, confinement, stack_variables, preview, ..Request::default() })
 }

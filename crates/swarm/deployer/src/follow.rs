@@ -168,7 +168,7 @@ async fn look_for_previews(
     if node.view()?.get::<PreviewRules>(stack).is_none() {
         return Ok(());
     }
-    let branches = deployer.remote(&author(node, source)?, stack, &source.wish).await?.other_branches().await?;
+    let branches = deployer.remote(&author(node, source)?, stack, &source.requested).await?.other_branches().await?;
     let intent = Intent::FollowBranches { stack: stack.to_owned(), branches, is_pushed };
     audit::by(format!("git {}", source.identity.name()), node.write(&Caller::OWNER, intent)).await.map(drop)
 }
@@ -183,7 +183,7 @@ async fn look(
 ) -> Result<Look, NodeError> {
     let node = &deployer.node;
     let before = author(node, source)?;
-    let remote = deployer.remote(&before, stack, &source.wish).await?;
+    let remote = deployer.remote(&before, stack, &source.requested).await?;
     let head = remote.head().await?;
     if let Some(known) = settle(&node.view()?, stack, &head.commit) {
         return Ok(known);
@@ -192,7 +192,7 @@ async fn look(
         return Ok(Look::Waiting);
     }
     let _turn = deployer.turn(stack).await;
-    let loaded = match deployer.load_commit(stack, &source.wish, remote, &head).await {
+    let loaded = match deployer.load_commit(stack, &source.requested, remote, &head).await {
         Ok(loaded) => loaded,
         Err(GitError::Refused(error)) => return Ok(refusal(head.commit, &error)),
         Err(unreadable) => return Err(unreadable.into()),
@@ -207,7 +207,7 @@ async fn look(
         update(node, stack, source, &|old| GitStatus { building: head.commit.clone(), ..old.clone() }).await?;
     }
     let prepared = tokio::select! {
-        prepared = deployer.prepare_commit(host, &before, stack, &source.wish, loaded, Purpose::Deploy) => prepared,
+        prepared = deployer.prepare_commit(host, &before, stack, &source.requested, loaded, Purpose::Deploy) => prepared,
         () = Box::pin(newer_commit(deployer, stack, source, head.commit.clone(), used)) => return Ok(Look::Superseded),
     };
     let ready = match prepared {
@@ -243,9 +243,9 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
         looked_at = tokio::time::Instant::now();
         // A repository that cannot be read now cancels no build.
         let Ok(author) = author(node, source) else { continue };
-        let Ok(remote) = deployer.remote(&author, stack, &source.wish).await else { continue };
+        let Ok(remote) = deployer.remote(&author, stack, &source.requested).await else { continue };
         let Some(head) = remote.head().await.ok().filter(|head| head.commit != seen) else { continue };
-        match deployer.load_commit(stack, &source.wish, remote, &head).await {
+        match deployer.load_commit(stack, &source.requested, remote, &head).await {
             Ok(newer) if newer.files.changes_only_others(files) => seen = head.commit,
             Ok(_) | Err(GitError::Refused(_)) => return,
             Err(_) => {}

@@ -16,7 +16,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use skep_access::git::may_connect;
 use skep_model::access::Role;
-use skep_model::stack::git::{GitAddress, GitWish, Transport};
+use skep_model::stack::git::{GitAddress, GitDeployRequest, Transport};
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
@@ -116,11 +116,11 @@ impl Drop for Group {
 
 impl Remote {
     /// Makes a private folder in `parent`.
-    pub(crate) async fn open(parent: &Path, role: &Role, wish: &GitWish) -> Result<Self, NodeError> {
-        let (transport, host) = wish.address.server().map_err(|invalid| NodeError::BadRequest(invalid.0))?;
+    pub(crate) async fn open(parent: &Path, role: &Role, requested: &GitDeployRequest) -> Result<Self, NodeError> {
+        let (transport, host) = requested.address.server().map_err(|invalid| NodeError::BadRequest(invalid.0))?;
         let addresses = checked_addresses(role, transport, host).await?;
         let folder = tempfile::tempdir_in(parent).map_err(NodeError::file("create a folder in", parent))?;
-        let credentials = String::from_utf8_lossy(&wish.credentials.0).replace('\r', "").trim().to_owned();
+        let credentials = String::from_utf8_lossy(&requested.credentials.0).replace('\r', "").trim().to_owned();
         let mut private = Vec::new();
         let mut settings = vec![
             ("maintenance.auto", "false".to_owned()),
@@ -129,7 +129,7 @@ impl Remote {
         ];
         // git would resolve the name again, perhaps to another address.
         if !addresses.is_empty() && transport != Transport::Ssh && !host.contains(':') {
-            let authority = wish.address.url.split('/').nth(2).unwrap_or_default();
+            let authority = requested.address.url.split('/').nth(2).unwrap_or_default();
             let ports = authority.rsplit_once(':').map_or(vec!["80", "443"], |(_, port)| vec![port]);
             settings.extend(
                 ports.iter().map(|port| ("http.curloptResolve", format!("{host}:{port}:{}", addresses.join(",")))),
@@ -159,7 +159,7 @@ impl Remote {
             environment.push((format!("GIT_CONFIG_KEY_{number}"), key.to_owned()));
             environment.push((format!("GIT_CONFIG_VALUE_{number}"), value));
         }
-        Ok(Self { address: wish.address.clone(), folder, environment, private })
+        Ok(Self { address: requested.address.clone(), folder, environment, private })
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
@@ -393,8 +393,9 @@ pub(crate) mod tests {
 
     pub(crate) async fn open(parent: &Path, address: &str, credentials: &str) -> Remote {
         let address = GitAddress::parse(address).unwrap();
-        let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
-        Remote::open(parent, &Role::Admin, &wish).await.unwrap()
+        let requested =
+            GitDeployRequest { address, credentials: SecretBytes(credentials.into()), ..GitDeployRequest::default() };
+        Remote::open(parent, &Role::Admin, &requested).await.unwrap()
     }
 
     #[test]

@@ -41,11 +41,11 @@ impl Deployer {
         let (new, old) = (new?, old?);
         warnings.extend(new.warnings.iter().filter(|warning| !old.warnings.contains(warning)).map(Problem::to_string));
         let deployment = Deployment {
-            with_old_variables: Some(old.wish),
+            with_old_variables: Some(old.requested),
             origin,
             basis,
             default_network_options: host.network_options(),
-            ..Deployment::new(new.wish, author.name())
+            ..Deployment::new(new.requested, author.name())
         };
         Ok(Some(Ready { files: None, deployment, warnings, commit: String::new() }))
     }

@@ -16,7 +16,7 @@ use skep_access::AuditLine;
 use skep_model::NodeId;
 
 use crate::clock::now;
-use crate::happenings::{Happening, Happenings};
+use crate::timeline_events::{TimelineEvent, TimelineQueue};
 
 const MAX_BYTES: u64 = 8 << 20;
 const OLD_FILES: u32 = 4;
@@ -52,7 +52,7 @@ fn cut(name: &str) -> String {
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     path: PathBuf,
-    timeline: Happenings,
+    timeline: TimelineQueue,
 }
 
 #[derive(Serialize)]
@@ -69,7 +69,7 @@ struct Line<'a> {
 }
 
 impl AuditLog {
-    pub(crate) fn new(data_root: &Path, timeline: Happenings) -> Self {
+    pub(crate) fn new(data_root: &Path, timeline: TimelineQueue) -> Self {
         Self { timeline, path: data_root.join("audit.log") }
     }
 
@@ -120,7 +120,7 @@ impl AuditLog {
     fn write(&self, line: &Line<'_>) {
         tracing::info!(target: "audit", who = line.who, what = line.what, id = line.id, name = line.name, index = line.index);
         let name = if line.name.is_empty() { line.id } else { line.name }.to_owned();
-        self.timeline.send(Happening::Audited {
+        self.timeline.send(TimelineEvent::Audited {
             at: now(),
             who: line.who.to_owned(),
             what: line.what.to_owned(),

@@ -14,7 +14,7 @@ use skep_model::automation::AutomationRecord;
 use skep_store::{Action, Object, ObjectKind};
 use tokio::sync::{broadcast, watch};
 
-use crate::happenings::{DockerEvent, Happening, Happenings};
+use crate::timeline_events::{DockerEvent, TimelineEvent, TimelineQueue};
 
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
@@ -165,7 +165,7 @@ pub(crate) struct EventLog {
     sender: broadcast::Sender<Option<SwarmEvent>>,
     /// Also signals the changes that make no event.
     pub(crate) changed: watch::Sender<()>,
-    pub(crate) happenings: Happenings,
+    pub(crate) timeline_queue: TimelineQueue,
 }
 
 #[derive(Default)]
@@ -182,7 +182,7 @@ impl EventLog {
             kept: Mutex::default(),
             sender: broadcast::channel(KEPT).0,
             changed: watch::Sender::new(()),
-            happenings: Happenings::new(),
+            timeline_queue: TimelineQueue::new(),
         }
     }
 
@@ -201,7 +201,7 @@ impl EventLog {
         for (nth, event) in (0..).zip(events) {
             let cursor = EventCursor { index, nth };
             let public = SwarmEvent::from_store(event, cursor);
-            self.happenings.changed(event, nth, public.as_ref().map(SwarmEvent::for_timeline));
+            self.timeline_queue.changed(event, nth, public.as_ref().map(SwarmEvent::for_timeline));
             let Some(event) = public else { continue };
             kept.last = cursor;
             self.put(&mut kept, event);
@@ -213,7 +213,7 @@ impl EventLog {
         self.changed.send_replace(());
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         event.cursor = kept.last;
-        self.happenings.send(Happening::Seen { at: event.at, event: event.for_timeline() });
+        self.timeline_queue.send(TimelineEvent::Seen { at: event.at, event: event.for_timeline() });
         self.put(&mut kept, event);
     }
 

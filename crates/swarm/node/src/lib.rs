@@ -36,8 +36,8 @@ mod proxy;
 mod address;
 pub mod audit;
 mod backup;
-pub mod happenings;
 mod state;
+pub mod timeline_events;
 
 mod backups;
 mod disk;

@@ -10,7 +10,7 @@ use skep_model::overview::LogLine;
 use skep_model::timeline::{LogSearch, TimelineEntry};
 use skep_model::{NodeId, Timestamp};
 use skep_monitor::timeline::{Crash, Crashes, entries};
-use skep_node::happenings::{DockerEvent, Happening};
+use skep_node::timeline_events::{DockerEvent, TimelineEvent};
 use skep_os::blocking;
 use skep_os::clock::now;
 use skep_store::View;
@@ -34,7 +34,7 @@ const LINES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Records until `stop`, and then writes what is left.
 #[boxed]
 pub async fn keep_timeline(observer: &Observer, call: &Call, stop: &CancellationToken) {
-    let Some(mut queue) = observer.node.happenings().take() else { return };
+    let Some(mut queue) = observer.node.timeline_queue().take() else { return };
     let mut recorder = Recorder { observer, crashes: Crashes::default(), unwritten: Vec::new() };
     loop {
         let mut batch = Vec::new();
@@ -70,14 +70,15 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    async fn record(&mut self, call: &Call, batch: Vec<Happening>, is_last: bool) {
+    async fn record(&mut self, call: &Call, batch: Vec<TimelineEvent>, is_last: bool) {
         let observer = self.observer;
         let Ok(view) = observer.node.view() else {
             (self.crashes, self.unwritten) = Default::default();
             return;
         };
         let leads = observer.leads();
-        let crashes = Vec::from_iter(batch.into_iter().filter_map(|happening| self.take(&view, happening, leads)));
+        let crashes =
+            Vec::from_iter(batch.into_iter().filter_map(|timeline_event| self.take(&view, timeline_event, leads)));
         let completed =
             futures_util::stream::iter(crashes).map(|crash| with_lines(observer, call, crash)).buffered(PARALLEL_NODES);
         self.unwritten.extend(completed.collect::<Vec<_>>().await);
@@ -87,9 +88,9 @@ impl Recorder<'_> {
     }
 
     /// Every manager derives the same entries from the log. Only the leader makes those that depend on the observer.
-    fn take(&mut self, view: &View, happening: Happening, leads: bool) -> Option<Crash> {
-        match happening {
-            Happening::Changed { event, nth, for_docker } => {
+    fn take(&mut self, view: &View, timeline_event: TimelineEvent, leads: bool) -> Option<Crash> {
+        match timeline_event {
+            TimelineEvent::Changed { event, nth, for_docker } => {
                 // A restarted manager applies the end of its log again.
                 let is_own = leads && event.at >= self.observer.started_at;
                 let public = for_docker.and_then(|DockerEvent { kind, action, attributes }| {
@@ -106,7 +107,7 @@ impl Recorder<'_> {
                     return self.crashes.note(view, &event);
                 }
             }
-            Happening::Seen { at, event } if leads => self.unwritten.extend(entries::of_docker_event(
+            TimelineEvent::Seen { at, event } if leads => self.unwritten.extend(entries::of_docker_event(
                 view,
                 at,
                 event.kind,
@@ -114,11 +115,11 @@ impl Recorder<'_> {
                 &event.attributes,
                 None,
             )),
-            Happening::Seen { .. } => {}
-            Happening::Audited { at, who, what, name } => {
+            TimelineEvent::Seen { .. } => {}
+            TimelineEvent::Audited { at, who, what, name } => {
                 self.unwritten.extend(entries::of_audit_line(view, at, &who, &what, &name))
             }
-            Happening::Built { at, stack, service, output, error } => {
+            TimelineEvent::Built { at, stack, service, output, error } => {
                 self.unwritten.push(entries::of_build(view, at, &stack, &service, &output, error.as_deref()))
             }
         }

@@ -79,7 +79,7 @@ impl World {
     }
 
     fn update_web(&mut self, image: &str) {
-        self.ask_leader(Wish::Image { name: "web".into(), image: image.into() });
+        self.ask_leader(UserRequest::Image { name: "web".into(), image: image.into() });
         self.within(1.0, |world| world.image_of("web") == image);
     }
 
@@ -164,13 +164,13 @@ fn the_count_follows_the_load_and_nothing_else() {
         world.kill_leader();
         world.within(30.0, |world| world.count("web") == 5);
         let decisions = world.decisions("web", Feature::Scale);
-        world.ask_leader(Wish::Scale { name: "web".into(), replicas: 2 });
+        world.ask_leader(UserRequest::Scale { name: "web".into(), replicas: 2 });
         world.pass(1.0);
         world.update_web("ok:2");
         world.kill_leader();
         world.pass(8.0);
         world.switch_off(world.follower(), 8);
-        world.ask_leader(Wish::Rollback { name: "web".into() });
+        world.ask_leader(UserRequest::Rollback { name: "web".into() });
         world.pass(16.0);
         assert_eq!((world.count("web"), world.decisions("web", Feature::Scale)), (5, decisions));
         assert_eq!(world.image_of("web"), "ok:1");

@@ -74,7 +74,7 @@ fn writes_within(world: &mut World, time: Duration) -> u64 {
 /// The database takes its time to stop, so it still runs when its host hears of the takeover.
 fn return_of_a_loser(thaws_losers: bool) -> World {
     let (mut world, home, second) = in_sync();
-    world.ask_leader(Wish::Image { name: SERVICE.to_owned(), image: "stubborn:1".to_owned() });
+    world.ask_leader(UserRequest::Image { name: SERVICE.to_owned(), image: "stubborn:1".to_owned() });
     settle(&mut world);
     world.volumes.blocks.thaws_losers = thaws_losers;
     world.fault(Fault::Isolate { host: home });
@@ -153,7 +153,7 @@ fn the_task_runs_again_within_ten_seconds_of_its_homes_death() {
 fn a_drain_takes_no_longer_for_a_large_volume() {
     for size in ["128M", "20G"] {
         let (mut world, host, second) = in_sync_in(swarm(1, 1, 3), &["data"], &[(SIZE_LABEL, size)]);
-        world.ask_leader(Wish::Availability { host, availability: Availability::Drain });
+        world.ask_leader(UserRequest::Availability { host, availability: Availability::Drain });
         let took = await_task_on(&mut world, second);
         println!("{size}: {took:?}");
         assert!(took <= 3 * SECOND);
@@ -189,7 +189,7 @@ fn a_volume_follows_its_companion_away_from_a_failed_disk() {
 fn a_user_promotes_the_copy_that_waits() {
     let mut world = return_of_a_disk(false);
     let second = holders(&world)[1];
-    world.ask_leader(Wish::Volume { name: VOLUME.to_owned(), action: VolumeAction::Promote(second) });
+    world.ask_leader(UserRequest::Volume { name: VOLUME.to_owned(), action: VolumeAction::Promote(second) });
     await_task_on(&mut world, second);
     settle(&mut world);
 }
@@ -198,12 +198,12 @@ fn a_user_promotes_the_copy_that_waits() {
 fn undo_brings_a_removed_volume_back_with_two_copies() {
     let (mut world, home, _) = in_sync();
     let data = pairs(&world).remove(0).home;
-    world.ask_leader(Wish::Remove { name: SERVICE.to_owned() });
+    world.ask_leader(UserRequest::Remove { name: SERVICE.to_owned() });
     settle(&mut world);
     world.remove_any_volume(home);
     settle(&mut world);
     assert_eq!(pairs(&world), []);
-    world.ask_leader(Wish::Volume { name: VOLUME.to_owned(), action: VolumeAction::Undo });
+    world.ask_leader(UserRequest::Volume { name: VOLUME.to_owned(), action: VolumeAction::Undo });
     settle(&mut world);
     assert_eq!(pairs(&world).pop().map(|pair| pair.home), Some(data));
 }
@@ -226,7 +226,7 @@ fn a_record_from_before_a_takeover_loses_no_write() {
 #[test]
 fn a_new_copy_that_does_not_connect_either_is_made_anew() {
     let (mut world, _, second) = in_sync_in(swarm(1, 1, 2), &["data"], &[]);
-    world.ask_leader(Wish::Remove { name: SERVICE.to_owned() });
+    world.ask_leader(UserRequest::Remove { name: SERVICE.to_owned() });
     world.volumes.blocks.firewalled.insert(second);
     for _ in 0..2 {
         let refused = pairs(&world).remove(0).second;
@@ -239,7 +239,7 @@ fn a_new_copy_that_does_not_connect_either_is_made_anew() {
 fn a_home_without_room_to_grow_still_gets_its_second_copy_back() {
     let (mut world, home, second) = in_sync();
     world.fault(Fault::NoRoom { host: home });
-    world.ask_leader(Wish::Label { name: SERVICE.to_owned(), label: SIZE_LABEL, value: Some("3G") });
+    world.ask_leader(UserRequest::Label { name: SERVICE.to_owned(), label: SIZE_LABEL, value: Some("3G") });
     world.fault(Fault::Crash { host: second, how: Crash::Power, back_after: 10 * SECOND });
     world.run_for(20 * SECOND);
     assert_eq!(pairs(&world)[0].phase, PairPhase::InSync);
@@ -266,7 +266,7 @@ fn two_volumes_on_different_nodes_are_converted_and_gathered() {
         alone.task.placement.get_or_insert_default().constraints = vec![format!("node.hostname=={host}")];
         world.ask_leader(create(&alone));
         settle(&mut world);
-        world.ask_leader(Wish::Remove { name: alone.name });
+        world.ask_leader(UserRequest::Remove { name: alone.name });
         settle(&mut world);
     }
     let (world, home, second) = in_sync_in(world, &["data", "wal"], &[]);
@@ -282,7 +282,7 @@ fn a_conversion_outlasts_missed_heartbeats() {
     let status = |world: &World| world.log.view(MANAGER).get::<Volume>(VOLUME).unwrap().status.clone();
     let home = status(&world).home.node().unwrap().clone();
     world.fault(Fault::Isolate { host: host_of(&home) });
-    world.ask_leader(Wish::Label { name: SERVICE.to_owned(), label: COPIES_LABEL, value: Some("2") });
+    world.ask_leader(UserRequest::Label { name: SERVICE.to_owned(), label: COPIES_LABEL, value: Some("2") });
     wait_until(&mut world, "the conversion begins", |world| status(world).replication.conversion.is_some());
     let begun = status(&world).replication.conversion;
     wait_until(&mut world, "the home is down", |world| world.log.view(MANAGER).is_down(&home));
@@ -294,7 +294,7 @@ fn a_conversion_outlasts_missed_heartbeats() {
 #[test]
 fn a_drained_host_keeps_its_copy_until_the_task_runs_elsewhere() {
     let (mut world, host, second) = in_sync();
-    world.ask_leader(Wish::Availability { host, availability: Availability::Drain });
+    world.ask_leader(UserRequest::Availability { host, availability: Availability::Drain });
     while !runs_on(&world, second) {
         assert!(matches!(pairs(&world)[0].phase, PairPhase::InSync | PairPhase::HandingOver));
         assert!(world.violation.is_none() && world.now < BOUND);

@@ -64,7 +64,7 @@ fn an_ordinal_of_a_host_that_is_cut_off_runs_twice_only_if_a_user_forces_it() {
     world.fault(Fault::Isolate { host });
     for grace_seconds in [None, Some(0)] {
         assert_eq!(world.violation, None);
-        world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: pod.clone(), grace_seconds }));
+        world.ask_leader(UserRequest::Kubectl(Kubectl::Delete { object: pod.clone(), grace_seconds }));
         world.run_for(30 * SECOND);
     }
     assert!(world.violation.unwrap().starts_with(&format!("the pod {} starts on", pod.name())));
@@ -93,7 +93,7 @@ fn a_pod_that_was_replaced_while_its_host_was_off_does_not_start_from_the_disk()
     world.fault(Fault::Crash { host, how: Crash::Power, back_after: 20 * SECOND });
     world.fault(Fault::Isolate { host });
     world.run_for(5 * SECOND);
-    world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: pod, grace_seconds: Some(0) }));
+    world.ask_leader(UserRequest::Kubectl(Kubectl::Delete { object: pod, grace_seconds: Some(0) }));
     world.run_for(40 * SECOND);
     assert_eq!(world.hosts[host.0].engine.running().count(), 0);
     world.make_calm();

@@ -12,7 +12,7 @@ use crate::node_ids::host_of;
 use crate::world::World;
 use crate::world::backup_requests::BackupAction;
 use crate::world::care::STACK;
-use crate::world::client::Wish;
+use crate::world::client::UserRequest;
 use crate::world::faults::Fault;
 use crate::world::volume_load::any_ambush;
 use crate::world::volume_requests::VolumeAction;
@@ -20,12 +20,12 @@ use crate::world::volumes::Stage;
 
 impl World {
     /// Returns a random request about backups or standbys, if there is a volume for it.
-    pub(crate) fn any_backup_wish(&mut self, view: &View) -> Option<Wish> {
+    pub(crate) fn any_backup_request(&mut self, view: &View) -> Option<UserRequest> {
         let dice = &mut self.volumes.dice;
         let target = view.get::<BackupTarget>(ONLY).map(|stored| &stored.spec.target);
         let Some(target) = target.filter(|_| !dice.percent(3)) else {
             let folder = if dice.percent(50) { "/one" } else { "/other" }.to_owned();
-            return Some(Wish::Backups(BackupAction::SetTarget { folder, has_schedule: dice.percent(50) }));
+            return Some(UserRequest::Backups(BackupAction::SetTarget { folder, has_schedule: dice.percent(50) }));
         };
         let volumes: Vec<String> = view.all::<Volume>().map(|volume| volume.name.to_owned()).collect();
         let name = dice.pick(&volumes)?.clone();
@@ -34,7 +34,7 @@ impl World {
             1 => Selection::Stack(STACK.to_owned()),
             _ => Selection::Volumes([name.clone()].into()),
         };
-        Some(Wish::Backups(match dice.below(100) {
+        Some(UserRequest::Backups(match dice.below(100) {
             0..35 => BackupAction::BackUp(selection),
             35..75 => {
                 let saved = dice.pick(self.volumes.targets.snapshots(target, &name)).filter(|_| dice.percent(40));
@@ -43,7 +43,7 @@ impl World {
             }
             75..83 => BackupAction::Cancel(name),
             83 => BackupAction::RemoveTarget,
-            _ => return Some(Wish::Volume { name, action: VolumeAction::PromoteStandby }),
+            _ => return Some(UserRequest::Volume { name, action: VolumeAction::PromoteStandby }),
         }))
     }
 

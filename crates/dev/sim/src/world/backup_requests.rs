@@ -1,8 +1,8 @@
 //! Users' requests about backups. The real `admit` decides whether they are valid, and which snapshots they mean.
 
 use skep_access::{
-    Caller, Denied, Errand, Facts, Intent, Listing, RestoreWish, Selection, TargetAddress, TargetContent, TargetWish,
-    admit,
+    Caller, Denied, Errand, Facts, Intent, Listing, Selection, TargetAddress, TargetContent, TargetRequest,
+    VolumeRestoreRequest, admit,
 };
 use skep_model::Timestamp;
 use skep_model::backup::{BackupTarget, TargetSlot};
@@ -56,7 +56,7 @@ impl BackupAction {
 
     fn intent(&self, view: &View) -> Option<Intent> {
         Some(match self {
-            Self::SetTarget { folder, has_schedule } => Intent::SetBackupTarget(Box::new(TargetWish {
+            Self::SetTarget { folder, has_schedule } => Intent::SetBackupTarget(Box::new(TargetRequest {
                 slot: TargetSlot::First,
                 address: TargetAddress { url: folder.clone(), ..TargetAddress::default() },
                 schedule: if *has_schedule { schedule() } else { "off".to_owned() },
@@ -65,7 +65,7 @@ impl BackupAction {
             })),
             Self::RemoveTarget => Intent::RemoveBackupTarget(TargetSlot::First),
             Self::BackUp(selection) => Intent::BackUp(selection.clone()),
-            Self::Restore { selection, snapshot, node } => Intent::Restore(Box::new(RestoreWish {
+            Self::Restore { selection, snapshot, node } => Intent::Restore(Box::new(VolumeRestoreRequest {
                 selection: selection.clone(),
                 snapshot: snapshot.clone().unwrap_or_default(),
                 new_name: String::new(),
@@ -73,7 +73,7 @@ impl BackupAction {
                     Some(host) => node_of(view, *host)?.id.to_string(),
                     None => String::new(),
                 },
-                ..RestoreWish::default()
+                ..VolumeRestoreRequest::default()
             })),
             Self::Cancel(name) => Intent::CancelVolumeWork { name: name.clone() },
         })

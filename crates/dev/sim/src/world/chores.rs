@@ -18,7 +18,7 @@ use self::monitoring::Monitoring;
 use crate::HostId;
 use crate::dice::Dice;
 use crate::log::Ticket;
-use crate::world::client::Wish;
+use crate::world::client::UserRequest;
 use crate::world::invariants::Holds;
 use crate::world::{Asker, Event, World};
 
@@ -51,20 +51,20 @@ impl Chores {
     }
 
     /// Returns a random request that concerns the chores, if they run.
-    pub(crate) fn any_wish(&mut self, view: &View) -> Option<Wish> {
+    pub(crate) fn any_request(&mut self, view: &View) -> Option<UserRequest> {
         if !self.is_on {
             return None;
         }
         let names: Vec<_> = view.services().map(|service| service.spec.name.clone()).collect();
         let name = self.dice.pick(&names).cloned();
         let route =
-            |label, value: fn(&str) -> String| name.map(|name| Wish::Route { label, value: value(&name), name });
+            |label, value: fn(&str) -> String| name.map(|name| UserRequest::Route { label, value: value(&name), name });
         match self.dice.below(20) {
             0..3 => route(HTTP_LABEL, |name| format!("{name}.test")),
             3..7 => route(HTTP_LABEL, |name| format!("{name}.org")),
             7 => route(EAST_WEST_LABEL, |_| "80".to_owned()),
-            8..11 => Some(Wish::Token { name: format!("token{}", self.dice.below(3)) }),
-            11 if !view.is_converted() => Some(Wish::Convert),
+            8..11 => Some(UserRequest::Token { name: format!("token{}", self.dice.below(3)) }),
+            11 if !view.is_converted() => Some(UserRequest::Convert),
             _ => None,
         }
     }

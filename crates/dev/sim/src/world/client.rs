@@ -37,7 +37,7 @@ const GONE: Duration = Duration::from_millis(1_500);
 
 /// A user's request, before it is turned into changes of existing objects.
 #[derive(Clone, Debug)]
-pub(crate) enum Wish {
+pub(crate) enum UserRequest {
     Create {
         name: String,
         spec: Box<ServiceSpec>,
@@ -137,7 +137,7 @@ pub(crate) enum Wish {
 
 #[derive(Clone, Debug)]
 struct Request {
-    wish: Wish,
+    requested: UserRequest,
     /// The batch, made from the first manager's view and then passed on unchanged.
     made: Option<(Batch, Option<Evidence>)>,
     asked: HostId,
@@ -236,54 +236,56 @@ fn job(spec: &mut ServiceSpec, dice: &mut Dice) {
 }
 
 /// Returns a random request that a user could make in this state.
-pub(crate) fn any_wish(view: &View, hosts: usize, dice: &mut Dice) -> Wish {
+pub(crate) fn any_request(view: &View, hosts: usize, dice: &mut Dice) -> UserRequest {
     let names: Vec<String> = view.services().map(|s| s.spec.name.clone()).collect();
     let known = |dice: &mut Dice| dice.pick(&names).cloned().unwrap_or_else(|| "nothing".into());
     match dice.below(100) {
         0..30 => {
             let name = format!("s{}", dice.below(6));
             let spec = Box::new(random_spec(&name, view, hosts, dice));
-            Wish::Create { name, spec }
+            UserRequest::Create { name, spec }
         }
-        30..50 => Wish::Scale { name: known(dice), replicas: dice.number() % (MOST_SLOTS + 1) },
-        50..65 => Wish::Image { name: known(dice), image: image(dice) },
-        65..70 => Wish::Rollback { name: known(dice) },
-        70..78 => Wish::Remove { name: known(dice) },
-        78..85 => Wish::Network { name: format!("net{}", dice.below(4)) },
-        85..88 => Wish::RemoveNetwork { name: format!("net{}", dice.below(4)) },
+        30..50 => UserRequest::Scale { name: known(dice), replicas: dice.number() % (MOST_SLOTS + 1) },
+        50..65 => UserRequest::Image { name: known(dice), image: image(dice) },
+        65..70 => UserRequest::Rollback { name: known(dice) },
+        70..78 => UserRequest::Remove { name: known(dice) },
+        78..85 => UserRequest::Network { name: format!("net{}", dice.below(4)) },
+        85..88 => UserRequest::RemoveNetwork { name: format!("net{}", dice.below(4)) },
         88..92 => {
             let choices = [Availability::Active, Availability::Active, Availability::Pause, Availability::Drain];
             let availability = *dice.pick(&choices).unwrap_or(&Availability::Active);
-            Wish::Availability { host: HostId(dice.below(hosts)), availability }
+            UserRequest::Availability { host: HostId(dice.below(hosts)), availability }
         }
         92..95 => {
             let role = if dice.percent(60) { Role::Manager } else { Role::Worker };
-            Wish::Role { host: HostId(dice.below(hosts)), role }
+            UserRequest::Role { host: HostId(dice.below(hosts)), role }
         }
-        95 => Wish::Secret { name: format!("secret{}", dice.below(10)) },
-        96 => Wish::Rotate,
-        97 => Wish::Leave { host: HostId(dice.below(hosts)) },
-        _ => Wish::RemoveNode { host: HostId(dice.below(hosts)), force: dice.percent(50) },
+        95 => UserRequest::Secret { name: format!("secret{}", dice.below(10)) },
+        96 => UserRequest::Rotate,
+        97 => UserRequest::Leave { host: HostId(dice.below(hosts)) },
+        _ => UserRequest::RemoveNode { host: HostId(dice.below(hosts)), force: dice.percent(50) },
     }
 }
 
 impl World {
     /// Sends a user's request to a manager.
-    pub(crate) fn wish(&mut self, host: HostId, wish: Wish) {
-        if let Wish::Leave { host } = wish {
+    pub(crate) fn requested(&mut self, host: HostId, requested: UserRequest) {
+        if let UserRequest::Leave { host } = requested {
             return self.leave(host);
         }
-        if let Wish::Create { spec, .. } = &wish {
+        if let UserRequest::Create { spec, .. } = &requested {
             self.create_external_volumes(spec);
         }
         self.client.next += 1;
         let (number, since) = (self.client.next, self.now);
-        self.client.requests.insert(number, Request { wish, made: None, asked: host, since, attempt: 0, call: None });
+        self.client
+            .requests
+            .insert(number, Request { requested, made: None, asked: host, since, attempt: 0, call: None });
         self.try_again(number, 0);
     }
 
-    pub(crate) fn ask_leader(&mut self, wish: Wish) {
-        self.wish(self.leading_host().unwrap_or(HostId(0)), wish);
+    pub(crate) fn ask_leader(&mut self, requested: UserRequest) {
+        self.requested(self.leading_host().unwrap_or(HostId(0)), requested);
     }
 
     /// Writes the changes for an attachment call, which the leader has decided.
@@ -292,7 +294,7 @@ impl World {
         let (number, since) = (self.client.next, self.now);
         let batch = batch.named(skep_store::Request { id: number.into(), since: self.log.view(host).index() });
         let made = Some((batch, None));
-        let request = Request { wish: Wish::Place, made, asked: host, since, attempt: 0, call: Some(call) };
+        let request = Request { requested: UserRequest::Place, made, asked: host, since, attempt: 0, call: Some(call) };
         self.client.requests.insert(number, request);
         self.try_again(number, 0);
     }
@@ -330,7 +332,7 @@ impl World {
         }
         let (view, at) = (self.log.view(host), self.hosts[host.0].clock(self.now));
         let Some(request) = self.client.requests.get(&number) else { return };
-        if let Wish::Role { host: node, role: Role::Worker } = request.wish
+        if let UserRequest::Role { host: node, role: Role::Worker } = request.requested
             && request.made.is_none()
             && !self.may_demote(host, &view, node)
         {
@@ -339,15 +341,15 @@ impl World {
         let Some(request) = self.client.requests.get_mut(&number) else { return };
         if request.made.is_none() {
             let name = skep_store::Request { id: number.into(), since: view.index() };
-            let made = if let Wish::Backups(action) = &request.wish {
+            let made = if let UserRequest::Backups(action) = &request.requested {
                 let batch = action.admit(&view, &self.volumes.targets, self.dice.client.next_id(), at);
                 batch.map(|batch| (batch, None))
-            } else if let Wish::Kubectl(command) = &request.wish {
+            } else if let UserRequest::Kubectl(command) = &request.requested {
                 match command.admit(&view, self.dice.client.next_id(), at) {
                     Ok(batch) => Some((batch, None)),
                     Err(refusal) => return self.gave_up(number, &refusal),
                 }
-            } else if let Wish::Stack(action) = &request.wish {
+            } else if let UserRequest::Stack(action) = &request.requested {
                 match action.admit(&view, number, self.dice.client.next_id(), at) {
                     Ok((batch, promise)) => {
                         self.watch.promised(number, promise);
@@ -356,7 +358,7 @@ impl World {
                     Err(refusal) => return self.gave_up(number, &refusal),
                 }
             } else {
-                let made = batches::make(&request.wish, number, &view, at, &mut self.dice.client);
+                let made = batches::make(&request.requested, number, &view, at, &mut self.dice.client);
                 made.map(|(batch, evidence)| (batch, Some(evidence)))
             };
             request.made = made.map(|(batch, evidence)| (batch.named(name), evidence));
@@ -391,7 +393,7 @@ impl World {
                     self.tell(Detail::Step, format!("request {number} is acknowledged, entry {index}: {evidence:?}"));
                     self.watch.acknowledged(index, &evidence);
                 }
-                if let Wish::Join { host, node_id } = request.wish {
+                if let UserRequest::Join { host, node_id } = request.requested {
                     self.joined(asked, host, node_id);
                 }
             }
@@ -416,44 +418,44 @@ impl World {
 
     fn gave_up(&mut self, number: u64, why: &str) {
         if let Some(request) = self.client.requests.remove(&number) {
-            let what = words(&request.wish);
+            let what = words(&request.requested);
             self.tell(Detail::Story, format!("request {number} ({what}) fails: {why}"));
-            if let Wish::Join { host, .. } = request.wish {
+            if let UserRequest::Join { host, .. } = request.requested {
                 self.join_again(host);
             }
         }
     }
 }
 
-pub(crate) fn words(wish: &Wish) -> String {
-    match wish {
-        Wish::Create { name, .. } => format!("create {name}"),
-        Wish::Scale { name, replicas } => format!("scale {name} to {replicas}"),
-        Wish::Image { name, image } => format!("update {name} to {image}"),
-        Wish::Constrain { name, constraints } => format!("constrain {name} to {constraints:?}"),
-        Wish::Zone { host, zone } => format!("{host} is in zone {zone}"),
-        Wish::Volume { name, action } => action.words(name),
-        Wish::Backups(action) => action.words(),
-        Wish::Kubectl(command) => command.words(),
-        Wish::Stack(action) => action.words(),
-        Wish::Rollback { name } => format!("roll back {name}"),
-        Wish::Remove { name } => format!("remove {name}"),
-        Wish::Network { name } => format!("create network {name}"),
-        Wish::RemoveNetwork { name } => format!("remove network {name}"),
-        Wish::Availability { host, availability } => format!("{host} becomes {availability:?}"),
-        Wish::Role { host, role } => format!("{host} shall be a {role:?}"),
-        Wish::Leave { host } => format!("{host} leaves"),
-        Wish::Join { host, .. } => format!("{host} joins"),
-        Wish::RemoveNode { host, .. } => format!("remove {host}"),
-        Wish::RemoveFormerNode { node } => format!("remove the node {node}"),
-        Wish::Secret { name } => format!("create secret {name}"),
-        Wish::Rotate => "rotate join tokens".into(),
-        Wish::Route { name, label, value } => format!("give {name} the label {label}={value}"),
-        Wish::Label { name, label, value } => format!("set the label {label} of {name} to {value:?}"),
-        Wish::RunNow { name } => format!("run {name} now"),
-        Wish::Promote { name } => format!("promote the canary of {name}"),
-        Wish::Token { name } => format!("create {name}"),
-        Wish::Convert => "convert the state".into(),
-        Wish::Place => "a container's place".into(),
+pub(crate) fn words(requested: &UserRequest) -> String {
+    match requested {
+        UserRequest::Create { name, .. } => format!("create {name}"),
+        UserRequest::Scale { name, replicas } => format!("scale {name} to {replicas}"),
+        UserRequest::Image { name, image } => format!("update {name} to {image}"),
+        UserRequest::Constrain { name, constraints } => format!("constrain {name} to {constraints:?}"),
+        UserRequest::Zone { host, zone } => format!("{host} is in zone {zone}"),
+        UserRequest::Volume { name, action } => action.words(name),
+        UserRequest::Backups(action) => action.words(),
+        UserRequest::Kubectl(command) => command.words(),
+        UserRequest::Stack(action) => action.words(),
+        UserRequest::Rollback { name } => format!("roll back {name}"),
+        UserRequest::Remove { name } => format!("remove {name}"),
+        UserRequest::Network { name } => format!("create network {name}"),
+        UserRequest::RemoveNetwork { name } => format!("remove network {name}"),
+        UserRequest::Availability { host, availability } => format!("{host} becomes {availability:?}"),
+        UserRequest::Role { host, role } => format!("{host} shall be a {role:?}"),
+        UserRequest::Leave { host } => format!("{host} leaves"),
+        UserRequest::Join { host, .. } => format!("{host} joins"),
+        UserRequest::RemoveNode { host, .. } => format!("remove {host}"),
+        UserRequest::RemoveFormerNode { node } => format!("remove the node {node}"),
+        UserRequest::Secret { name } => format!("create secret {name}"),
+        UserRequest::Rotate => "rotate join tokens".into(),
+        UserRequest::Route { name, label, value } => format!("give {name} the label {label}={value}"),
+        UserRequest::Label { name, label, value } => format!("set the label {label} of {name} to {value:?}"),
+        UserRequest::RunNow { name } => format!("run {name} now"),
+        UserRequest::Promote { name } => format!("promote the canary of {name}"),
+        UserRequest::Token { name } => format!("create {name}"),
+        UserRequest::Convert => "convert the state".into(),
+        UserRequest::Place => "a container's place".into(),
     }
 }

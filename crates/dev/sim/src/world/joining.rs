@@ -12,7 +12,7 @@ use crate::HostId;
 use crate::node_ids::node_id;
 use crate::trace::Detail;
 use crate::world::agent::Agent;
-use crate::world::client::Wish;
+use crate::world::client::UserRequest;
 use crate::world::dispatch::managers_of;
 use crate::world::places::Keeper;
 use crate::world::wire::Up;
@@ -77,7 +77,7 @@ impl World {
         let Some(manager) = manager.filter(|_| there.daemon.is_some()) else { return self.join_again(host) };
         there.nodes += 1;
         let node_id = node_id(host, there.nodes);
-        self.wish(manager, Wish::Join { host, node_id });
+        self.requested(manager, UserRequest::Join { host, node_id });
     }
 
     pub(crate) fn join_again(&mut self, host: HostId) {

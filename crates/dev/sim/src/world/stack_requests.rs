@@ -6,14 +6,14 @@ use std::time::Duration;
 use skep_access::{
     BlobKind, Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, RegistryAuthFrom, StackRollback, admit,
 };
-use skep_control::preview::preview;
+use skep_control::deploy_plan::plan_deploy;
 use skep_model::Timestamp;
 use skep_model::network::NetworkSpec;
 use skep_model::secret::SecretBytes;
 use skep_model::service::{
     EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use skep_model::stack::wish::{BlobWish, ServiceWish, StackWish};
+use skep_model::stack::request::{BlobRequest, ServiceRequest, StackRequest};
 use skep_model::stack::{Condition, Gate, Stack};
 use skep_model::task::{FileTarget, RestartCondition, RestartPolicy};
 use skep_model::validate::UPDATE_DEADLINE_LABEL;
@@ -100,7 +100,7 @@ impl Release {
         release
     }
 
-    fn service(&self, name: &str, image: &str, order: UpdateOrder, gates: &[(&str, Condition)]) -> ServiceWish {
+    fn service(&self, name: &str, image: &str, order: UpdateOrder, gates: &[(&str, Condition)]) -> ServiceRequest {
         let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
         spec.labels.insert(UPDATE_DEADLINE_LABEL.into(), "8s".into());
         spec.update = Some(UpdateConfig { order, monitor: Some(Duration::from_millis(500)), ..Default::default() });
@@ -117,16 +117,16 @@ impl Release {
             condition: *condition,
             restarts: (name, *service) == ("shop_api", "shop_db"),
         };
-        ServiceWish {
+        ServiceRequest {
             spec,
             gates: gates.iter().map(gate).collect(),
             has_own_order: true,
             has_own_rollback_order: true,
-            ..ServiceWish::default()
+            ..ServiceRequest::default()
         }
     }
 
-    fn wish(&self) -> StackWish {
+    fn requested(&self) -> StackRequest {
         let db_is_healthy = ("shop_db", Condition::Healthy);
         let mut db = self.service("shop_db", &self.db, UpdateOrder::StopFirst, &[]);
         db.secrets.push((PASSWORD.into(), FileTarget { name: "password".into(), ..FileTarget::default() }));
@@ -148,8 +148,8 @@ impl Release {
             cache
         });
         let services = [db, migrate, api, web].into_iter().chain(cache);
-        let password = BlobWish { data: SecretBytes(self.password.clone().into()), ..BlobWish::default() };
-        StackWish {
+        let password = BlobRequest { data: SecretBytes(self.password.clone().into()), ..BlobRequest::default() };
+        StackRequest {
             name: STACK.into(),
             services: services.map(|service| (service.spec.name.clone(), service)).collect(),
             networks: vec![NetworkSpec {
@@ -158,7 +158,7 @@ impl Release {
                 ..NetworkSpec::default()
             }],
             secrets: [(PASSWORD.into(), password)].into(),
-            ..StackWish::default()
+            ..StackRequest::default()
         }
     }
 }
@@ -217,7 +217,7 @@ impl StackAction {
         Ok((
             batch,
             Some(Promise {
-                plan: preview(view, after.read(), STACK, Default::default(), now, || false),
+                plan: plan_deploy(view, after.read(), STACK, Default::default(), now, || false),
                 is_undisturbed,
             }),
         ))
@@ -226,7 +226,7 @@ impl StackAction {
     fn intent(&self, view: &View, number: u64) -> Result<Intent, String> {
         let author = number.to_string();
         Ok(match self {
-            Self::Deploy { release, .. } => Intent::Deploy(Box::new(Deployment::new(release.wish(), &author))),
+            Self::Deploy { release, .. } => Intent::Deploy(Box::new(Deployment::new(release.requested(), &author))),
             Self::RollBack => {
                 Intent::RollBackStack(StackRollback { stack: STACK.into(), author, ..Default::default() })
             }

@@ -14,7 +14,7 @@ use crate::HostId;
 use crate::dice::Dice;
 use crate::log::Crash;
 use crate::trace::Detail;
-use crate::world::client::{Wish, image, spec, update_config};
+use crate::world::client::{UserRequest, image, spec, update_config};
 use crate::world::faults::Fault;
 use crate::world::storage::{Kind, SHARES_LABEL, SLOT_TEMPLATE};
 use crate::world::volume_requests::VolumeAction;
@@ -94,7 +94,7 @@ pub(crate) fn any_ambush(stages: &[(Stage, &str)], dice: &mut Dice) -> Ambush {
 
 impl World {
     /// Returns a random request that concerns volumes.
-    pub(crate) fn any_volume_wish(&mut self, view: &View) -> Wish {
+    pub(crate) fn any_volume_request(&mut self, view: &View) -> UserRequest {
         let (hosts, dice) = (self.hosts.len(), &mut self.volumes.dice);
         let users = view.services().map(|service| &service.spec).filter(|spec| !spec.task.container.mounts.is_empty());
         let services: Vec<String> = users.map(|spec| spec.name.clone()).collect();
@@ -102,22 +102,22 @@ impl World {
         let (service, volume) = (dice.pick(&services).cloned(), dice.pick(&volumes).cloned());
         let host = HostId(dice.below(hosts));
         if !view.is_converted() && service.is_some() && dice.percent(20) {
-            return Wish::Convert;
+            return UserRequest::Convert;
         }
         match (dice.below(100), service, volume) {
-            (0..14, Some(_), _) => Wish::Availability { host, availability: Availability::Drain },
-            (14..30, Some(_), _) => Wish::Availability { host, availability: Availability::Active },
-            (30..42, Some(name), _) => Wish::Constrain { name, constraints: constraints(hosts, dice) },
-            (42..46, Some(name), _) => Wish::Rollback { name },
-            (46..50, Some(name), _) => Wish::Remove { name },
-            (50..56, Some(_), _) => Wish::Zone { host, zone: ZONES[dice.below(ZONES.len())] },
-            (56..70, _, Some(name)) => Wish::Volume { name, action: VolumeAction::Move(host) },
-            (70..77, _, Some(name)) => Wish::Volume { name, action: VolumeAction::Promote(host) },
-            (77..79, _, Some(name)) => Wish::Volume { name, action: VolumeAction::Forget },
-            (79..81, Some(_), _) => Wish::Leave { host },
+            (0..14, Some(_), _) => UserRequest::Availability { host, availability: Availability::Drain },
+            (14..30, Some(_), _) => UserRequest::Availability { host, availability: Availability::Active },
+            (30..42, Some(name), _) => UserRequest::Constrain { name, constraints: constraints(hosts, dice) },
+            (42..46, Some(name), _) => UserRequest::Rollback { name },
+            (46..50, Some(name), _) => UserRequest::Remove { name },
+            (50..56, Some(_), _) => UserRequest::Zone { host, zone: ZONES[dice.below(ZONES.len())] },
+            (56..70, _, Some(name)) => UserRequest::Volume { name, action: VolumeAction::Move(host) },
+            (70..77, _, Some(name)) => UserRequest::Volume { name, action: VolumeAction::Promote(host) },
+            (77..79, _, Some(name)) => UserRequest::Volume { name, action: VolumeAction::Forget },
+            (79..81, Some(_), _) => UserRequest::Leave { host },
             _ => {
                 let spec = Box::new(any_service(hosts, dice));
-                Wish::Create { name: spec.name.clone(), spec }
+                UserRequest::Create { name: spec.name.clone(), spec }
             }
         }
     }

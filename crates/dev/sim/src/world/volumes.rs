@@ -28,7 +28,7 @@ use std::time::Duration;
 use skep_agent::volumes::{Step, is_replaced, next_step, settled_removals};
 use skep_control::dispatch::Heard;
 use skep_model::service::ServiceSpec;
-use skep_model::volume::search::{self, Searches, Sighting};
+use skep_model::volume::search::{self, SearchOutcome, Searches};
 use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
@@ -257,7 +257,7 @@ impl World {
             jobs: keeper.foreman.states.clone(),
             // All hosts have their folders from one server.
             found: search::answer(&keeper.searches, |subject| {
-                if search::is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing }
+                if search::is_folder(subject) { SearchOutcome::Files(0) } else { SearchOutcome::Nothing }
             }),
             ..self.volumes.disks[host.0].report(|name| self.is_mounted(host, name))
         };

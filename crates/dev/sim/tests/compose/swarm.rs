@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_access::kubernetes::User;
 use skep_access::{
-    Caller, Chore, ChoreWish, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken,
+    Caller, Chore, ChoreRequest, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken,
     Reply, TargetContent, admit,
 };
 use skep_compose::{MemoryFiles, Options};
@@ -27,7 +27,7 @@ use skep_model::settings::KUBERNETES_ENABLED;
 use skep_model::stack::plan::StackPlan;
 use skep_model::stack::{Outcome, Stack};
 use skep_model::task::{ContainerStatus, TaskState, TaskStatus};
-use skep_model::volume::search::{Sighting, answer};
+use skep_model::volume::search::{SearchOutcome, answer};
 use skep_model::volume::{Duty, HostVolumes, LocalVolume};
 use skep_model::{ClusterId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
@@ -125,15 +125,15 @@ impl Swarm {
         if self.monitor.is_some() {
             translation = skep_translate::translate(&bundle, self.monitor).expect("the file is valid");
         }
-        let deployment = Deployment { consent, ..Deployment::new(translation.wish, "root") };
+        let deployment = Deployment { consent, ..Deployment::new(translation.requested, "root") };
         self.try_write(&Intent::Deploy(Box::new(deployment)), is_plan)
     }
 
     /// Does what `skep restart SERVICE` does.
     pub(crate) fn restart(&mut self, service: &str) {
         let (stack, services) = ("shop".to_owned(), vec![service.to_owned()]);
-        let wish = ChoreWish { chore: Chore::Restart, stack, services, no_deps: false, grace: None };
-        self.write(&Intent::Chore(wish), false);
+        let requested = ChoreRequest { chore: Chore::Restart, stack, services, no_deps: false, grace: None };
+        self.write(&Intent::Chore(requested), false);
     }
 
     pub(crate) fn enable_kubernetes(&mut self) {
@@ -222,7 +222,7 @@ impl Swarm {
     pub(crate) fn plan_until(&self, compose: &str, is_abandoned: impl Fn() -> bool + 'static) -> StackPlan {
         let mut after = self.clone();
         let data = after.submit(compose, Consent::default(), true).expect("the plan is admitted").data;
-        skep_control::preview::preview(self.view(), after.view(), STACK, data, self.now, is_abandoned)
+        skep_control::deploy_plan::plan_deploy(self.view(), after.view(), STACK, data, self.now, is_abandoned)
     }
 
     /// Deploys a Compose file, and lets time pass until the deploy has ended.
@@ -313,7 +313,7 @@ impl Swarm {
                 }
                 _ => None,
             });
-            let found = answer(&set.searches, |_| Sighting::Nothing);
+            let found = answer(&set.searches, |_| SearchOutcome::Nothing);
             let volumes = HostVolumes { volumes: BTreeMap::from_iter(kept), found, ..HostVolumes::default() };
             if view.get::<HostVolumes>(name).map(|stored| stored.spec) != Some(&volumes) {
                 changes.push(view.put(Resource::new(name, volumes)));

@@ -204,7 +204,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         project.build(api, input.pull, form).await?;
     }
     let Project { bundle, translation, .. } = project;
-    let services = translation.wish.services.values();
+    let services = translation.requested.services.values();
     let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
     Ok(Change {
         replaces_data: false,
@@ -217,7 +217,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             true => None,
             false => super::contents::shorten(api, bundle, &translation.shipped).await?,
         },
-        stack: translation.wish.name.clone(),
+        stack: translation.requested.name.clone(),
         local_data: translation.withheld.clone(),
     })
 }

@@ -2,7 +2,7 @@
 
 use skep_api::stack::RevisionFiles;
 use skep_compose::{Files, Options};
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 use skep_translate::{Bundle, Request, Translation};
 
 use super::display::Form;
@@ -27,7 +27,7 @@ impl Project {
         let (mut bundle, mut translation) = skep_translate::collect(disk, &request)?;
         let mut remarks = Vec::new();
         if request.options.profiles.is_empty() && disk.variable("COMPOSE_PROFILES").is_none() {
-            request.options.profiles = remembered_profiles(api, &translation.wish).await?;
+            request.options.profiles = remembered_profiles(api, &translation.requested).await?;
             if !request.options.profiles.is_empty() {
                 let profiles = request.options.profiles.join(", ");
                 remarks.push(format!(
@@ -59,11 +59,11 @@ impl Project {
 
 /// Returns the profiles of the stack's newest revision, if the project has profiles and chooses none. A deploy without
 /// them would remove their services.
-async fn remembered_profiles(api: &Api, wish: &StackWish) -> anyhow::Result<Vec<String>> {
-    if !wish.source.profiles.is_empty() || !wish.source.files.values().any(|text| text.contains("profiles")) {
+async fn remembered_profiles(api: &Api, requested: &StackRequest) -> anyhow::Result<Vec<String>> {
+    if !requested.source.profiles.is_empty() || !requested.source.files.values().any(|text| text.contains("profiles")) {
         return Ok(Vec::new());
     }
-    match api.get::<RevisionFiles>(&format!("{}/files", path(&wish.name))).await {
+    match api.get::<RevisionFiles>(&format!("{}/files", path(&requested.name))).await {
         Ok(last) => Ok(last.profiles.into_iter().filter(|profile| !profile.is_empty()).collect()),
         // The stack is new, or the plan will be refused for the same reason.
         Err(error) if refusal(&error).is_some_and(|status| status.is_client_error()) => Ok(Vec::new()),

@@ -23,7 +23,7 @@ use super::row::{Kind, Row, Target, bytes};
 use super::state::News;
 use super::{details, timeline};
 use crate::api::{Api, escaped, on_node};
-use crate::volume::{self, Sacrifice, backups, runs};
+use crate::volume::{self, DestructiveCommand, backups, runs};
 use crate::{explain, schedule, service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch?focus=";
@@ -99,12 +99,12 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
 }
 
 /// Returns the change of a volume that an action stands for, if it gives data up.
-fn sacrifice(action: Action, node: &str) -> Option<Sacrifice> {
+fn destructive_command(action: Action, node: &str) -> Option<DestructiveCommand> {
     match action {
-        Action::PromoteCopy => Some(Sacrifice::Promote { node: node.to_owned(), copy: None }),
-        Action::Forget => Some(Sacrifice::Forget),
-        Action::Undo => Some(Sacrifice::Undo { copy: None }),
-        Action::DiscardCopies => Some(Sacrifice::Discard { node: node.to_owned(), copy: None }),
+        Action::PromoteCopy => Some(DestructiveCommand::Promote { node: node.to_owned(), copy: None }),
+        Action::Forget => Some(DestructiveCommand::Forget),
+        Action::Undo => Some(DestructiveCommand::Undo { copy: None }),
+        Action::DiscardCopies => Some(DestructiveCommand::Discard { node: node.to_owned(), copy: None }),
         _ => None,
     }
 }
@@ -141,8 +141,8 @@ async fn preview(api: &Api, action: Action, target: &Target, input: &str) -> any
     if target.kind == Kind::Snapshot {
         return Ok(restore(api, action, target, input, true).await?.consequences);
     }
-    match sacrifice(action, input) {
-        Some(sacrifice) => sacrifice.submit(api, &target.id, true).await,
+    match destructive_command(action, input) {
+        Some(destructive_command) => destructive_command.submit(api, &target.id, true).await,
         None => Ok(volume::words::drain(&volume::drain_preview(api, &target.id).await?)),
     }
 }
@@ -268,8 +268,8 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
     if target.kind == Kind::Snapshot {
         return await_run(&api, restore(&api, action, target, input, false).await?, &news).await;
     }
-    if let Some(sacrifice) = sacrifice(action, input) {
-        return Ok(sacrifice.submit(&api, &target.id, false).await?.join(" "));
+    if let Some(destructive_command) = destructive_command(action, input) {
+        return Ok(destructive_command.submit(&api, &target.id, false).await?.join(" "));
     }
     let path = format!("/{}/{}", if target.kind == Kind::Node { "nodes" } else { "services" }, target.id);
     let Editable { version, mut spec } = api.get(&path).await?;

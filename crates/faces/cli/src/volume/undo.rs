@@ -12,7 +12,7 @@ use skep_model::text::plain;
 
 use super::backups::{self, Waiting};
 use super::progress::Poller;
-use super::{Sacrifice, VOLUMES, history, path};
+use super::{DestructiveCommand, VOLUMES, history, path};
 use crate::api::Api;
 use crate::complete;
 use crate::consent::{self, Consent};
@@ -58,7 +58,7 @@ pub(super) async fn run(api: &Api, UndoArgs { volume, state, copy, dry_run, cons
                 .await
         }
         EarlierStateKind::Standby => {
-            let promotion = Sacrifice::Promote { node: state.place, copy: None };
+            let promotion = DestructiveCommand::Promote { node: state.place, copy: None };
             if dry_run {
                 return promotion.submit(api, &volume, true).await.map(|sentences| consent::explain(&sentences));
             }
@@ -69,7 +69,7 @@ pub(super) async fn run(api: &Api, UndoArgs { volume, state, copy, dry_run, cons
 }
 
 async fn bring_copy_back(api: &Api, name: &str, copy: Option<String>, dry_run: bool) -> anyhow::Result<()> {
-    consent::explain(&Sacrifice::Undo { copy }.submit(api, name, dry_run).await?);
+    consent::explain(&DestructiveCommand::Undo { copy }.submit(api, name, dry_run).await?);
     if dry_run {
         return Ok(());
     }

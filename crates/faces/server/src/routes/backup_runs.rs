@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use skep_access::{Intent, RestoreWish, Selection};
+use skep_access::{Intent, Selection, VolumeRestoreRequest};
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
 use skep_model::backup::TargetSlot;
 use skep_model::overview::RunRow;
@@ -58,7 +58,7 @@ async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(
     let RestoreRequest { volume, stack, all, snapshot, new_name, node, dry_run, plan, second, from_swarm, path, load } =
         body;
     let volumes = Vec::from_iter(Some(volume).filter(|name| !name.is_empty()));
-    let wish = RestoreWish {
+    let requested = VolumeRestoreRequest {
         selection: Selection::new(volumes, stack, all)?,
         snapshot,
         new_name,
@@ -69,7 +69,7 @@ async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(
         path,
         load,
     };
-    start(&door, Intent::Restore(Box::new(wish)), dry_run).await
+    start(&door, Intent::Restore(Box::new(requested)), dry_run).await
 }
 
 async fn start(door: &Door, intent: Intent, is_dry_run: bool) -> Result<(StatusCode, Json<RunStarted>)> {

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetWish, VisibleSnapshots};
+use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetRequest, VisibleSnapshots};
 use skep_api::backup::{KeyChange, SetTargetRequest, SnapshotList, TargetAccess, TargetSet};
 use skep_api::volume_home::Effect;
 use skep_model::backup::{RecoveryKey, TargetSlot};
@@ -77,14 +77,14 @@ async fn inspect(State(state): State<ServerState>, query: Params) -> Result<Json
 
 async fn set(door: Door, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Json<TargetSet>> {
     let SetTargetRequest { url, access, schedule, keep, recovery_key, second } = body;
-    let wish = TargetWish {
+    let requested = TargetRequest {
         slot: TargetSlot::second_if(second),
         address: address(url, access),
         schedule,
         retention: keep,
         recovery_key,
     };
-    let reply = door.write(Intent::SetBackupTarget(Box::new(wish))).await?;
+    let reply = door.write(Intent::SetBackupTarget(Box::new(requested))).await?;
     let recovery_key = reply.recovery_key.map(|key| key.expose().to_owned()).unwrap_or_default();
     Ok(Json(TargetSet { recovery_key, warnings: reply.warnings }))
 }

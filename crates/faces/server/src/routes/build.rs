@@ -43,7 +43,7 @@ async fn build(
     let logins = header_text(&request, "x-registry-config");
     let secrets = header_text(&request, "x-skep-build-secrets");
     let context = body_stream(request.into_body());
-    let log = query.get("t").into_iter().flatten().find_map(|image| state.node().happenings().build_of(image));
+    let log = query.get("t").into_iter().flatten().find_map(|image| state.node().timeline_queue().build_of(image));
     let mut log = log.filter(|log| door.caller().role.may_change(&log.stack));
     let build = ClassicRequest { query, logins, secrets, context };
     let lines =

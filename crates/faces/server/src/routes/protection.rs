@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use skep_access::{Intent, ProtectionWish};
+use skep_access::{Intent, ProtectionRequest};
 use skep_api::backup::PolicyRequest;
 use skep_api::volume_home::Effect;
 use skep_model::overview::BackupStatus;
@@ -36,7 +36,7 @@ async fn set_policy(
     Path(volume): Path<String>,
     OwnJson(body): OwnJson<PolicyRequest>,
 ) -> Result<Json<Effect>> {
-    let wish = ProtectionWish { volume, schedule: body.schedule, retention: body.keep, standby: body.standby };
-    let reply = door.write(Intent::SetProtection(Box::new(wish))).await?;
+    let requested = ProtectionRequest { volume, schedule: body.schedule, retention: body.keep, standby: body.standby };
+    let reply = door.write(Intent::SetProtection(Box::new(requested))).await?;
     Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
 use skep_model::path::clean;
-use skep_model::volume::occupancy::{Entrant, Moment};
+use skep_model::volume::occupancy::{Moment, StartingContainer};
 use skep_model::volume::writers::{PlainWriter, Program, is_default_command, is_unguarded};
 
 use super::Engine;
@@ -53,17 +53,17 @@ impl Engine {
         if mounted.is_empty() {
             return Ok(());
         }
-        let entrant = self.entrant(record, written);
-        if let Entrant::Plain(plain) = &entrant {
+        let starting_container = self.starting_container(record, written);
+        if let StartingContainer::Plain(plain) = &starting_container {
             self.check_place(plain.clone(), mounted, Moment::Start).await?;
         }
-        Ok(self.inner.volumes.admit(record.id.as_str(), entrant)?)
+        Ok(self.inner.volumes.admit(record.id.as_str(), starting_container)?)
     }
 
     /// Records a container that runs already.
     pub(super) fn adopt_occupant(&self, record: &ContainerRecord) {
-        let entrant = self.entrant(record, self.sources_of(record).written);
-        self.inner.volumes.adopt_occupant(record.id.as_str(), entrant);
+        let starting_container = self.starting_container(record, self.sources_of(record).written);
+        self.inner.volumes.adopt_occupant(record.id.as_str(), starting_container);
     }
 
     async fn check_place(&self, plain: PlainWriter, mounted: BTreeSet<String>, moment: Moment) -> Result<()> {
@@ -75,14 +75,14 @@ impl Engine {
         skep_os::blocking(check).await.map_err(EngineError::Conflict)
     }
 
-    fn entrant(&self, record: &ContainerRecord, written: BTreeSet<String>) -> Entrant {
+    fn starting_container(&self, record: &ContainerRecord, written: BTreeSet<String>) -> StartingContainer {
         if record.task.is_none() {
             let plain = self.plain_writer(&record.image_id, &record.config, &record.host_config, written);
-            return Entrant::Plain(PlainWriter { name: record.name.clone(), ..plain });
+            return StartingContainer::Plain(PlainWriter { name: record.name.clone(), ..plain });
         }
         let main = self.find(record.main_id().as_str()).ok();
         let service = main.and_then(|main| main.record().config.labels.get(SERVICE_NAME).cloned());
-        Entrant::Task { service: service.unwrap_or_default(), written }
+        StartingContainer::Task { service: service.unwrap_or_default(), written }
     }
 
     /// The result has no name yet.

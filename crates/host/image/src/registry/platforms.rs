@@ -89,7 +89,7 @@ fn amd64_level() -> Option<usize> {
     None
 }
 
-/// Returns the platform that a pull asks for. Without a wish, that is the newest that runs here.
+/// Returns the platform that a pull asks for. Without a request, that is the newest that runs here.
 pub(crate) fn wanted_platform(text: Option<&str>) -> Result<Platform> {
     if text.is_none_or(str::is_empty) { Ok(newest_platform()) } else { parse_platform(text) }
 }

@@ -184,15 +184,15 @@ mod tests {
     #[test]
     fn requested_dns_settings_replace_the_hosts() {
         let host = ResolvConf::parse("nameserver 10.0.0.2\nsearch a.b\n");
-        let wishes = SandboxRequest {
+        let requests = SandboxRequest {
             dns: vec!["1.2.3.4".into()],
             dns_search: vec![".".into()],
             dns_options: vec!["ndots:2".into()],
             ..request()
         };
-        assert!(direct_resolv_conf(&host, &wishes).ends_with("\n\nnameserver 1.2.3.4\noptions ndots:2\n"));
-        assert!(internal_resolv_conf(&host, &wishes).ends_with("\n\nnameserver 127.0.0.11\noptions ndots:2\n"));
-        assert_eq!(upstream_servers(&host, &wishes), ["1.2.3.4".parse::<IpAddr>().unwrap()]);
+        assert!(direct_resolv_conf(&host, &requests).ends_with("\n\nnameserver 1.2.3.4\noptions ndots:2\n"));
+        assert!(internal_resolv_conf(&host, &requests).ends_with("\n\nnameserver 127.0.0.11\noptions ndots:2\n"));
+        assert_eq!(upstream_servers(&host, &requests), ["1.2.3.4".parse::<IpAddr>().unwrap()]);
     }
 
     #[test]

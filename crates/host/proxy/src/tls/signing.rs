@@ -7,7 +7,7 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 use skep_model::Timestamp;
-use skep_model::certificate_request::{CertificateWish, KeyUsage, SignedKey, SubjectPart};
+use skep_model::certificate_request::{KeyUsage, RequestedCertificate, SignedKey, SubjectPart};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::error::X509Error;
 
@@ -35,8 +35,8 @@ pub fn check_authority(authority: &SignedKey) -> Result<(), Error> {
 }
 
 /// Makes the certificate for a key in PEM. Without an authority, that key signs.
-pub fn sign(wish: &CertificateWish, key: String, authority: Option<&SignedKey>) -> Result<SignedKey, Error> {
-    let (mut parameters, own_key) = (parameters(wish)?, keys::read(&key)?);
+pub fn sign(requested: &RequestedCertificate, key: String, authority: Option<&SignedKey>) -> Result<SignedKey, Error> {
+    let (mut parameters, own_key) = (parameters(requested)?, keys::read(&key)?);
     let Some(authority) = authority else {
         let chain = parameters.self_signed(&own_key)?.pem();
         return Ok(SignedKey { key, authority: chain.clone(), chain });
@@ -63,18 +63,18 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, X509Error> {
     Ok(x509_parser::parse_x509_certificate(der)?.1)
 }
 
-fn parameters(wish: &CertificateWish) -> Result<CertificateParams, rcgen::Error> {
-    let mut parameters = CertificateParams::new(wish.hosts.clone())?;
+fn parameters(requested: &RequestedCertificate) -> Result<CertificateParams, rcgen::Error> {
+    let mut parameters = CertificateParams::new(requested.hosts.clone())?;
     let names = &mut parameters.subject_alt_names;
-    names.extend(wish.addresses.iter().copied().map(SanType::IpAddress));
-    for uri in &wish.uris {
+    names.extend(requested.addresses.iter().copied().map(SanType::IpAddress));
+    for uri in &requested.uris {
         names.push(SanType::URI(uri.as_str().try_into()?));
     }
-    for email in &wish.emails {
+    for email in &requested.emails {
         names.push(SanType::Rfc822Name(email.as_str().try_into()?));
     }
     parameters.distinguished_name = DistinguishedName::new();
-    for (part, text) in &wish.subject {
+    for (part, text) in &requested.subject {
         let value = match part {
             SubjectPart::Country | SubjectPart::SerialNumber => DnValue::PrintableString(text.as_str().try_into()?),
             _ => DnValue::Utf8String(text.clone()),
@@ -84,10 +84,11 @@ fn parameters(wish: &CertificateWish) -> Result<CertificateParams, rcgen::Error>
     // The library's own number follows from the key, which a renewal may keep.
     parameters.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
     parameters.not_before = rcgen::date_time_ymd(1970, 1, 1) + skep_os::clock::now().since(Timestamp::ZERO);
-    parameters.not_after = parameters.not_before + Duration::from_secs(wish.lifetime_seconds);
-    parameters.is_ca = if wish.is_authority { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::ExplicitNoCa };
+    parameters.not_after = parameters.not_before + Duration::from_secs(requested.lifetime_seconds);
+    parameters.is_ca =
+        if requested.is_authority { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::ExplicitNoCa };
     let (basic, extended) = (&mut parameters.key_usages, &mut parameters.extended_key_usages);
-    for usage in &wish.usages {
+    for usage in &requested.usages {
         match usage {
             KeyUsage::DigitalSignature => basic.push(KeyUsagePurpose::DigitalSignature),
             KeyUsage::ContentCommitment => basic.push(KeyUsagePurpose::ContentCommitment),

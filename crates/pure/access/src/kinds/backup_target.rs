@@ -11,7 +11,7 @@ use super::volumes::check_has_homes;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, TargetContent};
-use crate::intent::TargetWish;
+use crate::intent::TargetRequest;
 use crate::request::Request;
 use crate::target_address::is_same_place;
 use crate::volume_use::policy_labels;
@@ -34,12 +34,12 @@ fn stored(view: &View, slot: TargetSlot) -> Option<&BackupTarget> {
     view.backup_target(slot).map(|stored| stored.spec)
 }
 
-fn check_second(view: &View, wish: &TargetWish) -> Result<()> {
+fn check_second(view: &View, requested: &TargetRequest) -> Result<()> {
     find(view, TargetSlot::First)?;
     if !view.has_full_backups() {
         return Err(Denied::BadRequest("a second target needs a newer release of skep on every host".to_owned()));
     }
-    if !wish.schedule.is_empty() || !wish.retention.is_empty() {
+    if !requested.schedule.is_empty() || !requested.retention.is_empty() {
         return Err(Denied::BadRequest(
             "the second target has the first one's schedule and retention: set them there".to_owned(),
         ));
@@ -47,16 +47,16 @@ fn check_second(view: &View, wish: &TargetWish) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> {
-    let (view, slot) = (request.view, wish.slot);
+pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Admitted> {
+    let (view, slot) = (request.view, requested.slot);
     check_has_homes(view)?;
     if !slot.is_first() {
-        check_second(view, wish)?;
+        check_second(view, requested)?;
     }
     let (present, other) = (stored(view, slot), stored(view, slot.other()));
     let fresh_key = RecoveryKey::new(request.facts.keys[0]);
     // Both targets have the same key.
-    let wanted = settings(wish, present, other.map_or(&fresh_key, |other| &other.key))
+    let wanted = settings(requested, present, other.map_or(&fresh_key, |other| &other.key))
         .map_err(|invalid| Denied::BadRequest(invalid.0))?;
     if other.is_some_and(|other| is_same_place(&other.target, &wanted.target)) {
         return Err(Denied::BadRequest(format!("{} is the swarm's other target already", wanted.target)));
@@ -123,22 +123,22 @@ pub(crate) fn change_key(request: &Request<'_>, key: &RecoveryKey) -> Result<Adm
 
 /// The same place keeps its key. The schedule and the retention belong to the data, so they also go to a new place.
 fn settings(
-    wish: &TargetWish,
+    requested: &TargetRequest,
     present: Option<&BackupTarget>,
     fresh_key: &RecoveryKey,
 ) -> std::result::Result<BackupTarget, Invalid> {
-    let target = wish.address.resolve(present.map(|present| &present.target))?;
+    let target = requested.address.resolve(present.map(|present| &present.target))?;
     let kept = present.filter(|present| is_same_place(&present.target, &target));
-    let key = match wish.recovery_key.as_str() {
+    let key = match requested.recovery_key.as_str() {
         "" => kept.map_or(fresh_key, |kept| &kept.key).clone(),
         text => text.parse()?,
     };
-    let schedule = match wish.schedule.as_str() {
+    let schedule = match requested.schedule.as_str() {
         "" => present.and_then(|present| present.schedule.clone()),
         "off" => None,
         text => Some(text.parse().map_err(|problem| Invalid(format!("invalid schedule {text:.200}: {problem}")))?),
     };
-    let retention = match wish.retention.as_str() {
+    let retention = match requested.retention.as_str() {
         "" => present.map_or(Retention::USUAL, |present| present.retention),
         text => text.parse().map_err(|problem| Invalid(format!("invalid retention {text:.200}: {problem}")))?,
     };

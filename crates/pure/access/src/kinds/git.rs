@@ -6,15 +6,15 @@ use skep_model::Timestamp;
 use skep_model::access::{Account, Role, Token};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::stack::Stack;
-use skep_model::stack::git::{CommitFiles, GitIdentity, GitSource, GitStatus, GitWish, INTERVALS, Transport};
+use skep_model::stack::git::{CommitFiles, GitDeployRequest, GitIdentity, GitSource, GitStatus, INTERVALS, Transport};
 use skep_store::{Change, Format, LookupError, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
 
-/// Limit of a wish's credentials, variables, profiles and registry logins together, in bytes.
-const MAX_WISH_BYTES: usize = 128 << 10;
+/// Limit of a request's credentials, variables, profiles and registry logins together, in bytes.
+const MAX_STACK_REQUEST_BYTES: usize = 128 << 10;
 
 pub fn may_deploy(role: &Role, stack: &str) -> bool {
     match role {
@@ -43,21 +43,21 @@ pub fn role_of(view: &View, identity: &GitIdentity, now: Timestamp) -> std::resu
 }
 
 /// Checks a deploy from git before the repository is read.
-pub fn check_wish(role: &Role, stack: &str, wish: &GitWish) -> Result<()> {
+pub fn check_git_request(role: &Role, stack: &str, requested: &GitDeployRequest) -> Result<()> {
     if !may_deploy(role, stack) {
         return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role {role}")));
     }
-    let (transport, _) = wish.address.server().map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    let (transport, _) = requested.address.server().map_err(|invalid| Denied::BadRequest(invalid.0))?;
     if transport == Transport::Local && *role != Role::Admin {
         return Err(Denied::Forbidden("a repository on the manager's disk needs the role admin".into()));
     }
-    if matches!(transport, Transport::Local | Transport::Git) && !wish.credentials.0.is_empty() {
+    if matches!(transport, Transport::Local | Transport::Git) && !requested.credentials.0.is_empty() {
         return Err(Denied::BadRequest("credentials need a git URL with https:// or ssh://".into()));
     }
-    let secrets = wish.options.registry_logins.values().chain([&wish.credentials, &wish.env_file]);
-    let sizes = secrets.map(|secret| secret.0.len()).chain(wish.profiles.iter().map(String::len));
-    if sizes.sum::<usize>() > MAX_WISH_BYTES {
-        let limit = MAX_WISH_BYTES >> 10;
+    let secrets = requested.options.registry_logins.values().chain([&requested.credentials, &requested.env_file]);
+    let sizes = secrets.map(|secret| secret.0.len()).chain(requested.profiles.iter().map(String::len));
+    if sizes.sum::<usize>() > MAX_STACK_REQUEST_BYTES {
+        let limit = MAX_STACK_REQUEST_BYTES >> 10;
         return Err(Denied::BadRequest(format!(
             "the credentials and variables of a deploy from git exceed {limit} KiB"
         )));
@@ -92,7 +92,7 @@ pub(crate) fn follow(
     files: Option<CommitFiles>,
 ) -> Result<Admitted> {
     let view = request.view;
-    check_wish(&request.caller.role, stack, &source.wish)?;
+    check_git_request(&request.caller.role, stack, &source.requested)?;
     check_interval(source.interval)?;
     check_is_no_preview(view, stack)?;
     let role = role_of(view, &source.identity, request.facts.now).map(|role| view.role_with_previews(&role));
@@ -154,11 +154,12 @@ mod tests {
     #[test]
     fn an_operator_reads_no_repository_of_the_manager_itself() {
         let operator: Role = "operator:shop".parse().unwrap();
-        let wish = |url| GitWish { address: GitAddress::parse(url).unwrap(), ..GitWish::default() };
-        assert!(check_wish(&operator, "shop", &wish("https://example.com/a")).is_ok());
-        assert!(check_wish(&operator, "blog", &wish("https://example.com/a")).is_err());
-        assert!(check_wish(&operator, "shop", &wish("file:///srv/a")).is_err());
-        assert!(check_wish(&Role::Admin, "shop", &wish("/srv/a")).is_ok());
+        let requested =
+            |url| GitDeployRequest { address: GitAddress::parse(url).unwrap(), ..GitDeployRequest::default() };
+        assert!(check_git_request(&operator, "shop", &requested("https://example.com/a")).is_ok());
+        assert!(check_git_request(&operator, "blog", &requested("https://example.com/a")).is_err());
+        assert!(check_git_request(&operator, "shop", &requested("file:///srv/a")).is_err());
+        assert!(check_git_request(&Role::Admin, "shop", &requested("/srv/a")).is_ok());
         for near in ["127.0.0.2", "::1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.1.1", "fe80::1"] {
             let near = near.parse().unwrap();
             assert!(!may_connect(&operator, near) && may_connect(&Role::Admin, near), "{near}");

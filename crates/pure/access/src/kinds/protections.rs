@@ -12,19 +12,23 @@ use skep_store::View;
 use super::volumes::{cannot, find};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::intent::ProtectionWish;
+use crate::intent::ProtectionRequest;
 use crate::request::Request;
 use crate::volume_use::{policy_labels, written_mounts};
 
-pub(crate) fn set(request: &Request<'_>, wish: &ProtectionWish) -> Result<Admitted> {
+pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Result<Admitted> {
     let view = request.view;
-    let name = &wish.volume;
+    let name = &requested.volume;
     request.authorize(|operator| operator.may_back_up([name.clone()].into()).map(drop))?;
     find(view, name)?;
     if !view.has_full_backups() {
         return Err(cannot("change the policy of", name, "a host runs an older release of skep; upgrade it first"));
     }
-    let given = [(SCHEDULE_LABEL, &wish.schedule), (KEEP_LABEL, &wish.retention), (STANDBY_LABEL, &wish.standby)];
+    let given = [
+        (SCHEDULE_LABEL, &requested.schedule),
+        (KEEP_LABEL, &requested.retention),
+        (STANDBY_LABEL, &requested.standby),
+    ];
     let mut labels = Labels::new();
     for (key, value) in given.into_iter().filter(|(_, value)| !value.is_empty()) {
         check_has_no_label(view, name, key)?;
@@ -32,14 +36,14 @@ pub(crate) fn set(request: &Request<'_>, wish: &ProtectionWish) -> Result<Admitt
     }
     let asked = Policy::of(&labels, &Labels::new()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     let mut policy = view.protection(name).cloned().unwrap_or_default();
-    if !wish.schedule.is_empty() {
+    if !requested.schedule.is_empty() {
         policy.schedule = asked.schedule;
         policy.off = asked.is_off.then_some(Off::UntilScheduled);
     }
-    if !wish.retention.is_empty() {
+    if !requested.retention.is_empty() {
         policy.retention = asked.retention;
     }
-    if !wish.standby.is_empty() {
+    if !requested.standby.is_empty() {
         policy.standby = asked.standby;
         policy.promote_within = None;
     }

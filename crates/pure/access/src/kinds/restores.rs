@@ -29,51 +29,52 @@ use super::volumes::{report_of, size};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Listing};
-use crate::intent::RestoreWish;
+use crate::intent::VolumeRestoreRequest;
 use crate::kinds::earlier_states;
 use crate::request::Request;
 use crate::selection::{Selection, invalid_name};
 use crate::volume_use::mounts_volume;
 
-pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitted> {
+pub(crate) fn start(request: &Request<'_>, requested: &VolumeRestoreRequest) -> Result<Admitted> {
     let view = request.view;
-    backup_target::find(view, wish.slot)?;
+    backup_target::find(view, requested.slot)?;
     let refuse = |reason: String| {
-        let subject = match &wish.selection {
+        let subject = match &requested.selection {
             Selection::Volumes(names) => format!("volume {}", list(names)),
             Selection::Stack(stack) => format!("stack {stack}"),
             Selection::All => "all volumes".to_owned(),
         };
         Denied::BadRequest(format!("cannot restore {subject}: {reason}"))
     };
-    check_wish(view, wish).map_err(refuse)?;
-    let node = (!wish.node.is_empty()).then(|| view.find_node(&wish.node)).transpose()?.map(|node| node.id.clone());
+    check_git_request(view, requested).map_err(refuse)?;
+    let node =
+        (!requested.node.is_empty()).then(|| view.find_node(&requested.node)).transpose()?.map(|node| node.id.clone());
     node.as_ref().map(|node| report_of(view, node)).transpose().map_err(refuse)?;
-    let renamed = Renamed::of(view, wish, listings(request, wish)?);
-    let lineage = lineage(view, &renamed.listings, &wish.swarm).map_err(Denied::BadRequest)?;
+    let renamed = Renamed::of(view, requested, listings(request, requested)?);
+    let lineage = lineage(view, &renamed.listings, &requested.swarm).map_err(Denied::BadRequest)?;
     let catalog = Catalog::new(&renamed.listings, lineage, request.facts.now);
-    ask_for_group_members(view, &catalog, wish)?;
-    let Choice { snapshots, mut notes } = choose(&catalog, wish).map_err(refuse)?;
+    ask_for_group_members(view, &catalog, requested)?;
+    let Choice { snapshots, mut notes } = choose(&catalog, requested).map_err(refuse)?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
-    if !wish.plan.is_empty() && wish.plan != plan {
+    if !requested.plan.is_empty() && requested.plan != plan {
         return Err(refuse("its snapshots have changed since they were shown; ask again".to_owned()));
     }
-    let run = |work| BackupRun { slot: wish.slot, ..BackupRun::new(work, true) };
-    if let Some((name, snapshot)) = snapshots.first_key_value().filter(|_| !wish.path.is_empty()) {
-        let (work, sentence) = of_path(view, name, snapshot, &wish.path).map_err(refuse)?;
-        let mut admitted = create_run(request, "volume.restore", format!("{} in {name}", wish.path), run(work))?;
+    let run = |work| BackupRun { slot: requested.slot, ..BackupRun::new(work, true) };
+    if let Some((name, snapshot)) = snapshots.first_key_value().filter(|_| !requested.path.is_empty()) {
+        let (work, sentence) = of_path(view, name, snapshot, &requested.path).map_err(refuse)?;
+        let mut admitted = create_run(request, "volume.restore", format!("{} in {name}", requested.path), run(work))?;
         admitted.reply.plan = plan;
         return Ok(admitted.warning([sentence]));
     }
-    let mut volumes = restorations(view, wish, snapshots, &mut notes).map_err(refuse)?;
+    let mut volumes = restorations(view, requested, snapshots, &mut notes).map_err(refuse)?;
     for source in volumes.values_mut() {
         renamed.repositories.get(&source.snapshot.id).into_iter().for_each(|former| source.from.clone_from(former));
     }
     volumes.keys().try_for_each(|name| check_restorable(view, name)).map_err(refuse)?;
-    let listed = Some((wish.slot, &renamed.listings[..]));
-    for (name, Restoration { snapshot, .. }) in volumes.iter().filter(|_| wish.new_name.is_empty()) {
-        let is_named = !wish.snapshot.is_empty();
+    let listed = Some((requested.slot, &renamed.listings[..]));
+    for (name, Restoration { snapshot, .. }) in volumes.iter().filter(|_| requested.new_name.is_empty()) {
+        let is_named = !requested.snapshot.is_empty();
         let choice =
             earlier_states::Choice { volume: name, id: snapshot.short_id(), moment: snapshot.moment, is_named };
         let older = earlier_states::name_older_copy(view, name, snapshot.moment, request.facts.now);
@@ -90,24 +91,24 @@ pub(crate) fn start(request: &Request<'_>, wish: &RestoreWish) -> Result<Admitte
 /// A stack gets the volumes that can be restored. `notes` gets a sentence on each of the others.
 fn restorations(
     view: &View,
-    wish: &RestoreWish,
+    requested: &VolumeRestoreRequest,
     snapshots: BTreeMap<&str, &Snapshot>,
     notes: &mut Vec<String>,
 ) -> std::result::Result<BTreeMap<String, Restoration>, String> {
-    if !wish.load.is_empty() && !snapshots.values().any(|snapshot| snapshot.is_dump()) {
+    if !requested.load.is_empty() && !snapshots.values().any(|snapshot| snapshot.is_dump()) {
         return Err("the snapshot has the volume's files, so there is no dump to load".to_owned());
     }
     let mut volumes = BTreeMap::new();
     let mut refusals = Vec::new();
     for (from, snapshot) in snapshots {
-        if !wish.new_name.is_empty() {
-            volumes.insert(wish.new_name.clone(), Restoration::new(from, snapshot.clone()));
+        if !requested.new_name.is_empty() {
+            volumes.insert(requested.new_name.clone(), Restoration::new(from, snapshot.clone()));
             continue;
         }
-        match in_place(view, from, snapshot, &wish.load, None) {
+        match in_place(view, from, snapshot, &requested.load, None) {
             Ok(source) => _ = volumes.insert(from.to_owned(), source),
             Err(reason)
-                if matches!(wish.selection, Selection::Volumes(_)) || !snapshot.details.companions.is_empty() =>
+                if matches!(requested.selection, Selection::Volumes(_)) || !snapshot.details.companions.is_empty() =>
             {
                 return Err(reason);
             }
@@ -173,21 +174,23 @@ fn lineage(view: &View, listings: &[Listing], named: &str) -> std::result::Resul
 }
 
 /// Makes the checks that need no listing.
-fn check_wish(view: &View, wish: &RestoreWish) -> std::result::Result<(), String> {
-    match &wish.selection {
+fn check_git_request(view: &View, requested: &VolumeRestoreRequest) -> std::result::Result<(), String> {
+    match &requested.selection {
         Selection::Volumes(names) if names.len() > 1 => Err("name one volume, or a stack".to_owned()),
         Selection::Volumes(names) if names.contains(SWARM_STATE) => {
             Err("it is the swarm's state; use `skep backup state import --from URL`".to_owned())
         }
-        Selection::Stack(_) | Selection::All if !wish.path.is_empty() || !wish.load.is_empty() => {
+        Selection::Stack(_) | Selection::All if !requested.path.is_empty() || !requested.load.is_empty() => {
             Err("a path or a load command is for one volume only".to_owned())
         }
-        _ if !wish.path.is_empty() && [&wish.new_name, &wish.node, &wish.load].iter().any(|text| !text.is_empty()) => {
+        _ if !requested.path.is_empty()
+            && [&requested.new_name, &requested.node, &requested.load].iter().any(|text| !text.is_empty()) =>
+        {
             Err("a path is restored in place: leave out the new name, the node and the load command".to_owned())
         }
-        _ if wish.new_name.is_empty() => Ok(()),
-        _ if !wish.load.is_empty() => Err("a dump is loaded in place: leave out the new name".to_owned()),
-        Selection::Volumes(_) => check_unused(view, &wish.new_name),
+        _ if requested.new_name.is_empty() => Ok(()),
+        _ if !requested.load.is_empty() => Err("a dump is loaded in place: leave out the new name".to_owned()),
+        Selection::Volumes(_) => check_unused(view, &requested.new_name),
         Selection::Stack(_) | Selection::All => Err("a new name is for one volume only".to_owned()),
     }
 }
@@ -219,22 +222,22 @@ pub(super) fn check_restorable(view: &View, name: &str) -> std::result::Result<(
 }
 
 /// Asks for the listings: of one volume, or of all, since only snapshots know their stack.
-fn listings<'a>(request: &Request<'a>, wish: &RestoreWish) -> Result<&'a [Listing]> {
+fn listings<'a>(request: &Request<'a>, requested: &VolumeRestoreRequest) -> Result<&'a [Listing]> {
     request.facts.listings.as_deref().ok_or_else(|| {
-        let named = match &wish.selection {
+        let named = match &requested.selection {
             Selection::Volumes(names) => with_former_names(request.view, names.iter().map(String::as_str)),
             Selection::Stack(_) | Selection::All => Vec::new(),
         };
-        Denied::Lacks(Errand::ListSnapshots(wish.slot, named))
+        Denied::Lacks(Errand::ListSnapshots(requested.slot, named))
     })
 }
 
 /// Asks for the listings of the volumes that one volume's snapshots were made with.
-fn ask_for_group_members(view: &View, catalog: &Catalog<'_>, wish: &RestoreWish) -> Result<()> {
+fn ask_for_group_members(view: &View, catalog: &Catalog<'_>, requested: &VolumeRestoreRequest) -> Result<()> {
     let unlisted = catalog.unlisted_group_members().into_iter().filter(|name| is_volume_name(name));
     let unlisted = with_former_names(view, unlisted);
-    if matches!(wish.selection, Selection::Volumes(_)) && wish.new_name.is_empty() && !unlisted.is_empty() {
-        return Err(Denied::Lacks(Errand::ListSnapshots(wish.slot, unlisted)));
+    if matches!(requested.selection, Selection::Volumes(_)) && requested.new_name.is_empty() && !unlisted.is_empty() {
+        return Err(Denied::Lacks(Errand::ListSnapshots(requested.slot, unlisted)));
     }
     Ok(())
 }
@@ -243,15 +246,17 @@ fn with_former_names<'a>(view: &'a View, names: impl Iterator<Item = &'a str>) -
     names.flat_map(|name| [name].into_iter().chain(former_names(view, name))).map(str::to_owned).collect()
 }
 
-fn choose<'a>(catalog: &Catalog<'a>, wish: &'a RestoreWish) -> std::result::Result<Choice<'a>, String> {
-    match &wish.selection {
+fn choose<'a>(catalog: &Catalog<'a>, requested: &'a VolumeRestoreRequest) -> std::result::Result<Choice<'a>, String> {
+    match &requested.selection {
         Selection::Volumes(names) => match names.first() {
-            Some(name) if wish.new_name.is_empty() && wish.path.is_empty() => catalog.in_place(name, &wish.snapshot),
-            Some(name) => catalog.for_new_name(name, &wish.snapshot),
+            Some(name) if requested.new_name.is_empty() && requested.path.is_empty() => {
+                catalog.in_place(name, &requested.snapshot)
+            }
+            Some(name) => catalog.for_new_name(name, &requested.snapshot),
             None => Err("name a volume".to_owned()),
         },
-        Selection::Stack(stack) => catalog.of_stacks(Some(stack), &wish.snapshot),
-        Selection::All => catalog.of_stacks(None, &wish.snapshot),
+        Selection::Stack(stack) => catalog.of_stacks(Some(stack), &requested.snapshot),
+        Selection::All => catalog.of_stacks(None, &requested.snapshot),
     }
 }
 

@@ -11,7 +11,7 @@ use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::size::format_bytes;
 use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::replication::labels::{Asked, COPIES_LABEL, SIZE_LABEL, room_for};
-use skep_model::volume::replication::{CopiesWish, Replication};
+use skep_model::volume::replication::{CopiesRequest, Replication};
 use skep_model::volume::{Home, HostVolumes, Volume, mounts};
 use skep_model::{Labels, ServiceId};
 use skep_store::{Change, View};
@@ -33,11 +33,11 @@ struct Written {
 }
 
 impl Written {
-    fn wish(&self) -> Option<CopiesWish> {
+    fn requested(&self) -> Option<CopiesRequest> {
         if self.folder.is_some() { None } else { self.asked.after(None) }
     }
 
-    fn had_wish(&self) -> bool {
+    fn had_request(&self) -> bool {
         matches!(self.before, Some(Asked::TwoCopies(_)))
     }
 }
@@ -85,13 +85,13 @@ fn replication<'a>(view: &'a View, name: &str) -> Option<&'a Replication> {
 }
 
 fn is_replicated(view: &View, name: &str) -> bool {
-    replication(view, name).is_some_and(|replication| replication.wish.is_some())
+    replication(view, name).is_some_and(|replication| replication.requested.is_some())
 }
 
 /// Like [`is_replicated`], for a mount's source, which may be a template.
 fn may_be_replicated(view: &View, source: &str) -> bool {
     let Some((start, _)) = source.split_once("{{") else { return is_replicated(view, source) };
-    view.all::<Volume>().any(|volume| volume.status.replication.wish.is_some() && volume.name.starts_with(start))
+    view.all::<Volume>().any(|volume| volume.status.replication.requested.is_some() && volume.name.starts_with(start))
 }
 
 fn is_homeless(view: &View, name: &str) -> bool {
@@ -113,13 +113,13 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
         if had_two_hosts && data.asked != Asked::OneCopy && is_replicated(view, &data.name) {
             check_constraints(view, spec).map_err(|reason| refusal(&data.name, &reason))?;
         }
-        let Some(wish) = data.wish() else { continue };
+        let Some(requested) = data.requested() else { continue };
         let refuse = |reason: String| refusal(&data.name, &reason);
-        if !data.had_wish() && !is_replicated(view, &data.name) {
+        if !data.had_request() && !is_replicated(view, &data.name) {
             check_nodes(view, spec, &data.name).map_err(refuse)?;
         }
         if data.before != Some(data.asked) {
-            check_size(view, &data.name, wish).map_err(refuse)?;
+            check_size(view, &data.name, requested).map_err(refuse)?;
         }
     }
     check_can_follow(view, &all)
@@ -158,11 +158,11 @@ fn check_constraints(view: &View, spec: &ServiceSpec) -> std::result::Result<(),
     check_hosts_for_copies(view, |node| checks.iter().all(|check| check.holds(node)))
 }
 
-fn check_size(view: &View, name: &str, wish: CopiesWish) -> std::result::Result<(), String> {
+fn check_size(view: &View, name: &str, requested: CopiesRequest) -> std::result::Result<(), String> {
     let Some(data) = home(view, name).and_then(|home| report(view, home)?.volumes.get(name)?.bytes) else {
         return Ok(());
     };
-    let (size, needed) = (wish.device_bytes(0, data), room_for(data));
+    let (size, needed) = (requested.device_bytes(0, data), room_for(data));
     if size >= needed || replication(view, name).is_some_and(|replication| replication.pair.is_some()) {
         return Ok(());
     }
@@ -175,10 +175,10 @@ fn check_size(view: &View, name: &str, wish: CopiesWish) -> std::result::Result<
 
 /// Refuses data with one copy beside data with two, unless a label says so or the live service has both already.
 fn check_can_follow(view: &View, all: &[Written]) -> Result<()> {
-    let Some(double) = all.iter().find(|data| data.wish().is_some()) else { return Ok(()) };
-    let is_new = !all.iter().any(Written::had_wish);
+    let Some(double) = all.iter().find(|data| data.requested().is_some()) else { return Ok(()) };
+    let is_new = !all.iter().any(Written::had_request);
     let is_single = |data: &&Written| {
-        data.wish().is_none()
+        data.requested().is_none()
             && data.asked != Asked::OneCopy
             && !is_replicated(view, &data.name)
             && !is_homeless(view, &data.name)
@@ -225,7 +225,7 @@ fn overruled(view: &View, spec: &ServiceSpec, all: &[Written]) -> Vec<String> {
     if !asks_for_one(spec) || view.service_named(&spec.name).is_none_or(|live| asks_for_one(&live.spec)) {
         return Vec::new();
     }
-    let kept = all.iter().filter(|data| data.had_wish() && data.wish().is_some());
+    let kept = all.iter().filter(|data| data.had_request() && data.requested().is_some());
     kept.map(|data| format!("the volume {} keeps its two copies, because its own label or class goes first", data.name))
         .collect()
 }
@@ -239,14 +239,16 @@ fn pitfall(view: &View, data: &Written) -> Option<String> {
             format!("the volume {name} is converted, which restarts its tasks once. Its second copy {not_ready}")
         }
         (Asked::TwoCopies(_), None) => format!("the second copy of the volume {name} {not_ready}"),
-        (Asked::TwoCopies(wish), Some(pair)) if wish.bytes.is_some_and(|bytes| bytes < pair.bytes) => format!(
-            "the volume {name} keeps its size of {}. To shrink it, convert it with {COPIES_LABEL}=1, and then back",
-            format_bytes(pair.bytes)
-        ),
+        (Asked::TwoCopies(requested), Some(pair)) if requested.bytes.is_some_and(|bytes| bytes < pair.bytes) => {
+            format!(
+                "the volume {name} keeps its size of {}. To shrink it, convert it with {COPIES_LABEL}=1, and then back",
+                format_bytes(pair.bytes)
+            )
+        }
         (Asked::OneCopy, Some(_)) => {
             format!("the volume {name} is converted to one copy, which restarts its tasks once")
         }
-        (Asked::Nothing, _) if data.had_wish() && is_replicated(view, name) => {
+        (Asked::Nothing, _) if data.had_request() && is_replicated(view, name) => {
             format!("the volume {name} keeps its two copies without the label. {COPIES_LABEL}=1 converts it back")
         }
         _ => return None,

@@ -22,7 +22,7 @@ use crate::kinds::earlier_states::{Choice, name_newer};
 use crate::request::Request;
 use crate::volume_use::mounts_volume;
 
-/// Records the wish. The leader checks constraints and room, and reports in the volume's status.
+/// Records the request. The leader checks constraints and room, and reports in the volume's status.
 pub(crate) fn move_to(request: &Request<'_>, name: &str, node: &str) -> Result<Admitted> {
     let view = request.view;
     let volume = find(view, name)?;

@@ -32,7 +32,7 @@ pub(crate) fn intercept(request: &Request<'_>, intent: &Intent) -> Result<Option
         Intent::InstallImage { service_id } => {
             view.service(service_id).map_or(Ok(()), |service| check_unowned(service))?
         }
-        Intent::Deploy(deployment) => check_stack(&deployment.wish.name)?,
+        Intent::Deploy(deployment) => check_stack(&deployment.requested.name)?,
         Intent::RemoveStack { name } => check_stack(name)?,
         Intent::RemoveNetwork { reference } => check_network(view, reference)?,
         _ => {}

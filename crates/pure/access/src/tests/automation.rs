@@ -76,6 +76,6 @@ fn labels_that_could_not_work_are_refused() {
     for switch in [("skep.scale", "0..1"), ("skep.canary", "10%,5m")] {
         assert!(refusal(swarm.deploy(ADMIN, labelled(&[switch]))).contains("to pass the proxy"));
     }
-    let file = shop(|wish| label(spec_in(wish, "shop_migrate"), &[("skep.cron", "@daily")]));
+    let file = shop(|requested| label(spec_in(requested, "shop_migrate"), &[("skep.cron", "@daily")]));
     assert!(refusal(swarm.ask(ADMIN, &deploying(file))).contains("has a schedule"));
 }

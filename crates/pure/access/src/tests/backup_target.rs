@@ -6,13 +6,13 @@ use skep_model::resource::{ONLY, Resource};
 use super::backups::{back_up, with_target};
 use super::volumes::DATA;
 use super::*;
-use crate::{TargetAddress, TargetWish};
+use crate::{TargetAddress, TargetRequest};
 
-pub(super) fn set(url: &str, edit: impl FnOnce(&mut TargetWish)) -> Intent {
+pub(super) fn set(url: &str, edit: impl FnOnce(&mut TargetRequest)) -> Intent {
     let address = TargetAddress { url: url.into(), ..TargetAddress::default() };
-    let mut wish = TargetWish { address, ..TargetWish::default() };
-    edit(&mut wish);
-    Intent::SetBackupTarget(Box::new(wish))
+    let mut requested = TargetRequest { address, ..TargetRequest::default() };
+    edit(&mut requested);
+    Intent::SetBackupTarget(Box::new(requested))
 }
 
 fn stored(swarm: &Swarm) -> BackupTarget {
@@ -23,10 +23,10 @@ fn stored(swarm: &Swarm) -> BackupTarget {
 fn the_recovery_key_is_returned_once_and_no_key_is_audited() {
     let mut swarm = Swarm::new();
     let url = "s3:https://s3.test/bucket";
-    let first = set(url, |wish| {
-        wish.address.access_key = "access".into();
-        wish.address.secret_key = "secret".into();
-        wish.schedule = "@daily".into();
+    let first = set(url, |requested| {
+        requested.address.access_key = "access".into();
+        requested.address.secret_key = "secret".into();
+        requested.schedule = "@daily".into();
     });
     let admitted = swarm.ask(ADMIN, &first).unwrap();
     let before = stored(&swarm);
@@ -34,10 +34,10 @@ fn the_recovery_key_is_returned_once_and_no_key_is_audited() {
     assert_eq!((admitted.audit[0].action.as_str(), admitted.audit[0].name.as_str()), ("backup-target.set", url));
     assert_eq!(before.retention, Retention::USUAL);
 
-    let again = swarm.ask(ADMIN, &set(url, |wish| wish.retention = "last=2".into())).unwrap();
+    let again = swarm.ask(ADMIN, &set(url, |requested| requested.retention = "last=2".into())).unwrap();
     assert_eq!((again.reply.recovery_key, again.reply.warnings), (None, Vec::new()));
     assert_eq!(stored(&swarm), BackupTarget { retention: "last=2".parse().unwrap(), ..before });
-    swarm.ask(ADMIN, &set(url, |wish| wish.schedule = "off".into())).unwrap();
+    swarm.ask(ADMIN, &set(url, |requested| requested.schedule = "off".into())).unwrap();
     assert_eq!((stored(&swarm).schedule, stored(&swarm).retention.last), (None, 2));
 }
 
@@ -49,8 +49,9 @@ fn a_target_that_has_backups_needs_their_key() {
     assert!(replaced.warnings.join(" ").contains("The backups in /first stay there"), "{:?}", replaced.warnings);
     let other_key = replaced.recovery_key.unwrap();
     swarm.refuses(&set("/first", |_| ()), "give their recovery key");
-    swarm.refuses(&set("/first", |wish| wish.recovery_key = other_key.expose().into()), "wrong recovery key");
-    let reply = swarm.ask(ADMIN, &set("/first", |wish| wish.recovery_key = key.expose().into())).unwrap().reply;
+    swarm.refuses(&set("/first", |requested| requested.recovery_key = other_key.expose().into()), "wrong recovery key");
+    let reply =
+        swarm.ask(ADMIN, &set("/first", |requested| requested.recovery_key = key.expose().into())).unwrap().reply;
     assert_eq!((reply.recovery_key, stored(&swarm).key.printable()), (None, key));
 }
 
@@ -58,9 +59,9 @@ fn a_target_that_has_backups_needs_their_key() {
 fn a_target_is_not_touched_for_a_request_that_is_refused() {
     let mut swarm = Swarm::new();
     forbidden(swarm.ask(SHOP, &set("/backups", |_| ())));
-    swarm.refuses(&set("/backups", |wish| wish.schedule = "often".into()), "invalid schedule");
-    swarm.refuses(&set("/backups", |wish| wish.retention = "all".into()), "invalid retention");
-    swarm.refuses(&set("/backups", |wish| wish.recovery_key = "SKEP1-0".into()), "invalid recovery key");
+    swarm.refuses(&set("/backups", |requested| requested.schedule = "often".into()), "invalid schedule");
+    swarm.refuses(&set("/backups", |requested| requested.retention = "all".into()), "invalid retention");
+    swarm.refuses(&set("/backups", |requested| requested.recovery_key = "SKEP1-0".into()), "invalid recovery key");
     assert!(swarm.target_keys.is_empty());
 }
 
@@ -72,7 +73,7 @@ fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
     swarm.refuses(&set("/other", |_| ()), "in use for shop_data");
     let new_key = Intent::ChangeRecoveryKey(RecoveryKey::new([9; 32]));
     assert!(matches!(swarm.ask(ADMIN, &new_key), Err(Denied::Busy(_))));
-    swarm.ask(ADMIN, &set("/backups", |wish| wish.schedule = "@hourly".into())).unwrap();
+    swarm.ask(ADMIN, &set("/backups", |requested| requested.schedule = "@hourly".into())).unwrap();
     swarm.end_runs();
     let told = swarm.ask(ADMIN, &Intent::RemoveBackupTarget(TargetSlot::First)).unwrap().reply.warnings.join(" ");
     assert!(told.contains("needs their recovery key"), "{told}");

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use skep_model::backup::{Protection, ReleaseBackup, TargetSlot};
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, UpdateConfig, UpdateOrder};
-use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::request::{ServiceRequest, StackRequest};
 use skep_model::stack::{Failure, Origin, Outcome, Revision};
 use skep_model::task::VolumeOptions;
 use skep_model::volume::Volume;
@@ -46,20 +46,20 @@ fn with_label(spec: ServiceSpec, key: &str, value: &str) -> ServiceSpec {
     edited(spec, |spec| _ = spec.labels.insert(key.into(), value.into()))
 }
 
-fn file(specs: &[ServiceSpec]) -> StackWish {
-    let wish = |spec: &ServiceSpec| ServiceWish {
+fn file(specs: &[ServiceSpec]) -> StackRequest {
+    let requested = |spec: &ServiceSpec| ServiceRequest {
         spec: spec.clone(),
         has_own_order: true,
         has_own_rollback_order: true,
-        ..ServiceWish::default()
+        ..ServiceRequest::default()
     };
-    let services = specs.iter().map(|spec| (spec.name.clone(), wish(spec))).collect();
-    StackWish { name: specs[0].labels[STACK_LABEL].clone(), services, ..StackWish::default() }
+    let services = specs.iter().map(|spec| (spec.name.clone(), requested(spec))).collect();
+    StackRequest { name: specs[0].labels[STACK_LABEL].clone(), services, ..StackRequest::default() }
 }
 
-fn giving_up(wish: StackWish, name: &str) -> Intent {
+fn giving_up(requested: StackRequest, name: &str) -> Intent {
     let consent = Consent { leave_data: vec![name.into()], ..Consent::default() };
-    Intent::Deploy(Box::new(Deployment { consent, ..Deployment::new(wish, "ada") }))
+    Intent::Deploy(Box::new(Deployment { consent, ..Deployment::new(requested, "ada") }))
 }
 
 impl Swarm {
@@ -206,9 +206,9 @@ fn a_volume_that_takes_the_place_of_another_takes_its_standby() {
 fn dockers_update_warns_of_a_value_that_falls_back_to_the_files_default() {
     let app = |path: &str| with_variable(service("shop_app", APP, ""), &format!("DATABASE=sqlite:{path}"));
     let mut swarm = Swarm::running(&[app("/data/real.db")]);
-    let mut wish = file(&[app("/data/live.db")]);
-    wish.source.files.insert("compose.yaml".into(), "DATABASE: sqlite:${DB:-/data/app.db}".into());
-    swarm.roll_out(ADMIN, &deploying(wish));
+    let mut requested = file(&[app("/data/live.db")]);
+    requested.source.files.insert("compose.yaml".into(), "DATABASE: sqlite:${DB:-/data/app.db}".into());
+    swarm.roll_out(ADMIN, &deploying(requested));
     let warnings = swarm.deploy(ADMIN, app("/data/app.db")).unwrap().reply.warnings.join(" ");
     assert!(warnings.contains("DATABASE of shop_app now has the default of ${DB}"), "{warnings}");
 }
@@ -217,9 +217,9 @@ fn dockers_update_warns_of_a_value_that_falls_back_to_the_files_default() {
 fn a_password_falls_back_to_the_files_default_only_by_consent() {
     let app = |password: &str| with_variable(service("shop_app", APP, ""), &format!("DB_PASSWORD={password}"));
     let mut swarm = Swarm::running(&[app("first")]);
-    let mut wish = file(&[app("production")]);
-    wish.source.files.insert("compose.yaml".into(), "DB_PASSWORD: ${PW:-changeme}".into());
-    swarm.roll_out(ADMIN, &deploying(wish));
+    let mut requested = file(&[app("production")]);
+    requested.source.files.insert("compose.yaml".into(), "DB_PASSWORD: ${PW:-changeme}".into());
+    swarm.roll_out(ADMIN, &deploying(requested));
     swarm.refuses(&swarm.deployment(app("changeme")), "would be the default of ${PW}");
     swarm.deploy(ADMIN, app("rotated")).unwrap();
 }
@@ -269,7 +269,7 @@ fn a_variable_loses_its_value_only_by_name() {
     let told = swarm.admit(&caller(ADMIN), &swarm.deployment(with_variable(app("production"), "MAIL="))).unwrap();
     assert_eq!(told.reply.warnings, ["The variable MAIL of shop_app has lost its value, and is empty."]);
 
-    let of_clone = StackWish { lost_variables: [("PASSWORD".into(), ".env".into())].into(), ..file(&[app("")]) };
+    let of_clone = StackRequest { lost_variables: [("PASSWORD".into(), ".env".into())].into(), ..file(&[app("")]) };
     swarm.refuses(&deploying(of_clone.clone()), "PASSWORD (from .env)");
     assert_eq!(swarm.plan(&giving_up(of_clone, "PASSWORD")), "The variable PASSWORD loses its value.");
 }

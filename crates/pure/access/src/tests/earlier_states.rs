@@ -27,7 +27,7 @@ fn ways_back() -> [(&'static str, Intent, Intent); 3] {
     [
         ("kept", undo(None), undo(Some("kept"))),
         ("standby", promote("", None), promote("n2", None)),
-        ("saved", restore(DATA, |_| ()), restore(DATA, |wish| wish.snapshot = "saved".into())),
+        ("saved", restore(DATA, |_| ()), restore(DATA, |requested| requested.snapshot = "saved".into())),
     ]
 }
 

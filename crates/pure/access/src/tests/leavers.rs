@@ -9,11 +9,11 @@ use crate::token::{digest, unnoted_use};
 /// `ada` is an admin and `bob` an operator. Each has made a token of their own name, and root has made `ci`.
 fn team() -> Swarm {
     let mut swarm = Swarm::new();
-    let wish = shop(|wish| {
-        let web = wish.services.get_mut("shop_web").unwrap();
+    let requested = shop(|requested| {
+        let web = requested.services.get_mut("shop_web").unwrap();
         web.spec.task.container.env = vec!["SMTP_PASSWORD=plain".into(), "SMTP_HOST=mail.test".into()];
     });
-    swarm.roll_out(ADMIN, &deploying(wish));
+    swarm.roll_out(ADMIN, &deploying(requested));
     for (name, role) in [("ada", ADMIN), ("bob", SHOP)] {
         let account =
             Intent::CreateAccount { name: name.into(), role: role.parse().unwrap(), password_hash: "h".into() };

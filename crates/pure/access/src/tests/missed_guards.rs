@@ -16,8 +16,10 @@ const MISSED: [(&str, &str); 3] = [
 #[test]
 fn a_missed_guard_is_refused_in_a_service_and_in_a_stack_with_the_line_to_write() {
     let mut swarm = Swarm::new();
-    let wish = shop(|wish| label(spec_in(wish, "shop_web"), &MISSED));
-    for result in [swarm.deploy(ADMIN, web("bank", |spec| label(spec, &MISSED))), swarm.ask(ADMIN, &deploying(wish))] {
+    let requested = shop(|requested| label(spec_in(requested, "shop_web"), &MISSED));
+    for result in
+        [swarm.deploy(ADMIN, web("bank", |spec| label(spec, &MISSED))), swarm.ask(ADMIN, &deploying(requested))]
+    {
         let text = refusal(result);
         assert!(text.contains("`skep.http.middlewares: login`"), "{text}");
     }

@@ -16,7 +16,7 @@ use skep_model::backup::policy::KEEP_LABEL;
 use skep_model::container::{DeviceMapping, Ulimit};
 use skep_model::proxy::RoutedService;
 use skep_model::service::{Chooser, EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig};
-use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::request::{ServiceRequest, StackRequest};
 use skep_model::stack::{Outcome, Stack};
 use skep_model::task::{FileTarget, SecretReference, VolumeOptions};
 use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
@@ -264,13 +264,13 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
 }
 
 /// Returns the file of the service's stack, which has the other services as they are.
-fn file_with(view: &View, spec: ServiceSpec) -> StackWish {
-    let mut wish = StackWish { name: stack_of(&spec.name).to_owned(), ..StackWish::default() };
-    for mut spec in view.services_of(&wish.name).map(|service| service.spec.clone()).chain([spec]) {
+fn file_with(view: &View, spec: ServiceSpec) -> StackRequest {
+    let mut requested = StackRequest { name: stack_of(&spec.name).to_owned(), ..StackRequest::default() };
+    for mut spec in view.services_of(&requested.name).map(|service| service.spec.clone()).chain([spec]) {
         let secrets = spec.task.container.secrets.drain(..).map(|used| (used.secret_name, used.file)).collect();
-        wish.services.insert(spec.name.clone(), ServiceWish { spec, secrets, ..ServiceWish::default() });
+        requested.services.insert(spec.name.clone(), ServiceRequest { spec, secrets, ..ServiceRequest::default() });
     }
-    wish
+    requested
 }
 
 /// A volume on the node.

@@ -120,9 +120,9 @@ fn a_quota_counts_every_container() {
 
 /// The shop, whose web container runs in the database's task.
 fn joined(edit: fn(&mut ServiceSpec)) -> Intent {
-    deploying(shop(|wish| {
-        wish.services.get_mut("shop_web").unwrap().member_of = Some("shop_db".to_owned());
-        let spec = spec_in(wish, "shop_web");
+    deploying(shop(|requested| {
+        requested.services.get_mut("shop_web").unwrap().member_of = Some("shop_db".to_owned());
+        let spec = spec_in(requested, "shop_web");
         spec.labels = of_stack("shop");
         spec.pod_mut().main.role = ContainerRole::Guest;
         edit(spec);

@@ -24,7 +24,7 @@ fn sized(name: &str, replicas: u64) -> ServiceSpec {
 
 /// The file has two more tasks.
 fn file_with_webs(replicas: u64) -> Intent {
-    deploying(shop(|wish| spec_in(wish, "shop_web").mode = Mode::Replicated { replicas }))
+    deploying(shop(|requested| spec_in(requested, "shop_web").mode = Mode::Replicated { replicas }))
 }
 
 #[test]

@@ -6,7 +6,7 @@ use skep_model::volume::LocalVolume;
 use super::backups::with_target;
 use super::volumes::DATA;
 use super::*;
-use crate::{RestoreWish, Selection};
+use crate::{Selection, VolumeRestoreRequest};
 
 const WAL: &str = "shop_wal";
 
@@ -33,18 +33,18 @@ fn in_stack(mut snapshot: Snapshot, stack: Option<&str>) -> Snapshot {
     snapshot
 }
 
-fn wish(selection: Selection, edit: impl FnOnce(&mut RestoreWish)) -> Intent {
-    let mut wish = RestoreWish { selection, ..RestoreWish::default() };
-    edit(&mut wish);
-    Intent::Restore(Box::new(wish))
+fn requested(selection: Selection, edit: impl FnOnce(&mut VolumeRestoreRequest)) -> Intent {
+    let mut requested = VolumeRestoreRequest { selection, ..VolumeRestoreRequest::default() };
+    edit(&mut requested);
+    Intent::Restore(Box::new(requested))
 }
 
-pub(super) fn restore(name: &str, edit: impl FnOnce(&mut RestoreWish)) -> Intent {
-    wish(Selection::Volumes([name.to_owned()].into()), edit)
+pub(super) fn restore(name: &str, edit: impl FnOnce(&mut VolumeRestoreRequest)) -> Intent {
+    requested(Selection::Volumes([name.to_owned()].into()), edit)
 }
 
 pub(super) fn shop(snapshot: &str) -> Intent {
-    wish(Selection::Stack("shop".into()), |wish| wish.snapshot = snapshot.into())
+    requested(Selection::Stack("shop".into()), |requested| requested.snapshot = snapshot.into())
 }
 
 impl Swarm {
@@ -98,7 +98,7 @@ fn a_restore_in_place_says_what_it_replaces_and_stops() {
     {
         assert!(told.contains(part), "{told}");
     }
-    assert_eq!(swarm.restores(&restore(DATA, |wish| wish.snapshot = "for".into())).0, "shop_data=foreign");
+    assert_eq!(swarm.restores(&restore(DATA, |requested| requested.snapshot = "for".into())).0, "shop_data=foreign");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_group_is_restored_at_one_moment_or_not_at_all() {
     let (chosen, told) = swarm.restores(&restore(DATA, |_| ()));
     assert_eq!(chosen, "shop_data=d2 shop_wal=w2");
     assert!(told.contains("passed over, because shop_wal lacks their moment"), "{told}");
-    let by_id = |id: &str| restore(DATA, |wish| wish.snapshot = id.into());
+    let by_id = |id: &str| restore(DATA, |requested| requested.snapshot = id.into());
     assert_eq!(swarm.restores(&by_id("d1")).0, "shop_data=d1 shop_wal=w1");
     swarm.refuses(&by_id("d3"), "shop_wal belongs with snapshot d3");
     swarm.refuses(&by_id("d"), "several snapshots");
@@ -115,7 +115,7 @@ fn a_group_is_restored_at_one_moment_or_not_at_all() {
     swarm.repositories.get_mut(WAL).unwrap().snapshots.clear();
     swarm.refuses(&restore(DATA, |_| ()), "no backup has all of shop_data, shop_wal");
     swarm.repositories.get_mut(WAL).unwrap().problem = Some("no access".into());
-    for intent in [restore(DATA, |_| ()), shop(""), wish(Selection::All, |_| ())] {
+    for intent in [restore(DATA, |_| ()), shop(""), requested(Selection::All, |_| ())] {
         swarm.refuses(&intent, "the backups of shop_wal cannot be read: no access");
     }
 }
@@ -133,24 +133,24 @@ fn a_new_swarm_restores_each_stack_at_the_newest_moment_that_all_its_volumes_hav
     let (chosen, told) = swarm.restores(&shop(""));
     assert_eq!(chosen, "shop_data=d1 shop_files=f1 shop_wal=w1");
     assert!(told.contains("becomes the new volume shop_data") && told.contains("up to 1970-01-01T00:00:03Z"), "{told}");
-    let (all, _) = swarm.restores(&wish(Selection::All, |_| ()));
+    let (all, _) = swarm.restores(&requested(Selection::All, |_| ()));
     assert_eq!(all, format!("bank_data=b5 loose=l6 other=o7 {chosen}"));
     let (chosen, told) = swarm.restores(&shop("w2"));
     assert_eq!(chosen, "shop_data=d2 shop_wal=w2");
     assert!(told.contains("for lack of a snapshot of that moment: shop_files"), "{told}");
-    swarm.refuses(&wish(Selection::Stack("blog".into()), |_| ()), "no such backups");
+    swarm.refuses(&requested(Selection::Stack("blog".into()), |_| ()), "no such backups");
     swarm.refuses(&restore(SWARM_STATE, |_| ()), "skep backup state import");
 }
 
 #[test]
 fn a_new_name_is_valid_and_unused_and_takes_no_group_members() {
     let mut swarm = with_database();
-    let named = |name: &str| restore(DATA, |wish| wish.new_name = name.into());
+    let named = |name: &str| restore(DATA, |requested| requested.new_name = name.into());
     swarm.report("n2", |report| drop(report.volumes.insert("local".into(), LocalVolume::default())));
     for (name, text) in [("../up", "invalid volume name"), (DATA, "the swarm has a volume"), ("local", "n2 has a")] {
         swarm.refuses(&named(name), text);
     }
-    swarm.refuses(&wish(Selection::All, |wish| wish.new_name = "copy".into()), "for one volume only");
+    swarm.refuses(&requested(Selection::All, |requested| requested.new_name = "copy".into()), "for one volume only");
     let (chosen, told) = swarm.restores(&named("copy"));
     assert_eq!(chosen, "copy=d3");
     assert!(told.contains("together with shop_wal, which this does not restore") && !told.contains("a day"), "{told}");
@@ -163,13 +163,13 @@ fn a_dump_never_replaces_a_volumes_files() {
     let mut swarm = with_target();
     swarm.save(DATA, Snapshot { consistency: Some(Consistency::Hook), ..snapshot("dump", 1) });
     let advice = "`skep backup restore shop_data --as shop_data-dump`";
-    for intent in [restore(DATA, |_| ()), restore(DATA, |wish| wish.snapshot = "dump".into()), shop("")] {
+    for intent in [restore(DATA, |_| ()), restore(DATA, |requested| requested.snapshot = "dump".into()), shop("")] {
         swarm.refuses(&intent, advice);
     }
     swarm.save("shop_files", snapshot("f1", 1));
     let (chosen, told) = swarm.restores(&shop(""));
     assert!(chosen == "shop_files=f1" && told.contains(advice), "{chosen}: {told}");
-    assert_eq!(swarm.restores(&restore(DATA, |wish| wish.new_name = "copy".into())).0, "copy=dump");
+    assert_eq!(swarm.restores(&restore(DATA, |requested| requested.new_name = "copy".into())).0, "copy=dump");
 }
 
 #[test]
@@ -177,12 +177,12 @@ fn a_restore_takes_only_the_snapshots_that_were_shown_and_a_node_that_is_up() {
     let mut swarm = with_target();
     swarm.save(DATA, snapshot("shown", 1));
     let plan = swarm.admit(&Caller::OWNER, &restore(DATA, |_| ())).unwrap().reply.plan;
-    let confirmed = restore(DATA, |wish| wish.plan = plan);
+    let confirmed = restore(DATA, |requested| requested.plan = plan);
     assert_eq!(swarm.restores(&confirmed).0, "shop_data=shown");
     swarm.save(DATA, snapshot("newer", 2));
     swarm.refuses(&confirmed, "have changed since they were shown");
     swarm.lose("n2");
-    swarm.refuses(&restore(DATA, |wish| wish.node = "n2".into()), "n2 is down");
+    swarm.refuses(&restore(DATA, |requested| requested.node = "n2".into()), "n2 is down");
 }
 
 #[test]

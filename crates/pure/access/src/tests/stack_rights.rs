@@ -2,31 +2,41 @@
 
 use skep_model::extras::Extras;
 use skep_model::stack::Origin;
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 
 use super::stacks::*;
 use super::*;
 
-fn privileged(wish: &mut StackWish) {
-    spec_in(wish, "shop_web").task.container.extras = Extras { privileged: true, ..Extras::default() }.into_field();
+fn privileged(requested: &mut StackRequest) {
+    spec_in(requested, "shop_web").task.container.extras =
+        Extras { privileged: true, ..Extras::default() }.into_field();
 }
 
 #[test]
 fn one_privilege_in_an_operators_file_refuses_all_of_it() {
     let mut swarm = Swarm::new();
-    type Edit = fn(&mut StackWish);
+    type Edit = fn(&mut StackRequest);
     let cases: [(Edit, &str); 8] = [
         (
-            |wish| _ = spec_in(wish, "shop_web").labels.insert("skep.volume.folders".into(), "/srv".into()),
+            |requested| _ = spec_in(requested, "shop_web").labels.insert("skep.volume.folders".into(), "/srv".into()),
             "backups of the folder /srv",
         ),
         (privileged, "service shop_web: an admin must first deploy"),
-        (|wish| _ = add_mount(spec_in(wish, "shop_web"), "bank_data"), "the mount bank_data:/data"),
-        (|wish| wish.services.get_mut("shop_db").unwrap().secrets[0].0 = "bank_key".into(), "the secret bank_key"),
-        (|wish| _ = wish.secrets.insert("bank_key".into(), content_of("text")), "belongs to the stack \"bank\""),
-        (|wish| _ = wish.services.insert("bank_api".into(), wished("", "web")), "must be STACK_NAME"),
-        (|wish| wish.networks[0].subnet = "10.9.0.0/24".parse().ok(), "only an admin may choose"),
-        (|wish| wish.name = "bank".into(), "not one of the role"),
+        (|requested| _ = add_mount(spec_in(requested, "shop_web"), "bank_data"), "the mount bank_data:/data"),
+        (
+            |requested| requested.services.get_mut("shop_db").unwrap().secrets[0].0 = "bank_key".into(),
+            "the secret bank_key",
+        ),
+        (
+            |requested| _ = requested.secrets.insert("bank_key".into(), content_of("text")),
+            "belongs to the stack \"bank\"",
+        ),
+        (
+            |requested| _ = requested.services.insert("bank_api".into(), service_request("", "web")),
+            "must be STACK_NAME",
+        ),
+        (|requested| requested.networks[0].subnet = "10.9.0.0/24".parse().ok(), "only an admin may choose"),
+        (|requested| requested.name = "bank".into(), "not one of the role"),
     ];
     for (edit, text) in cases {
         let reason = forbidden(swarm.admit(&caller(SHOP), &deploying(shop(edit))));
@@ -64,8 +74,8 @@ fn a_failed_deploy_of_an_operator_does_not_return_to_a_privilege_that_an_admin_w
 #[test]
 fn an_admin_and_an_operator_deploy_one_file_in_turn_without_a_restart() {
     let file = || {
-        deploying(shop(|wish| {
-            let db = spec_in(wish, "shop_db");
+        deploying(shop(|requested| {
+            let db = spec_in(requested, "shop_db");
             db.task.container.image = "registry.test/postgres:1".into();
             add_mount(db, "shop_data").volume.get_or_insert_default().labels = of_stack("shop");
         }))

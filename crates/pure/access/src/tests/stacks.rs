@@ -3,7 +3,7 @@
 use skep_model::network::ENCRYPTED_OPTION;
 use skep_model::resource::Resource;
 use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateState, UpdateStatus};
-use skep_model::stack::wish::{BlobWish, ServiceWish, StackWish};
+use skep_model::stack::request::{BlobRequest, ServiceRequest, StackRequest};
 use skep_model::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};
 use skep_model::task::{FileTarget, TaskState, TaskStatus};
 use skep_model::{MAX_BATCH_BYTES, ServiceId, TaskId};
@@ -12,48 +12,50 @@ use skep_store::{NewTask, Refused};
 use super::*;
 use crate::{Deployment, StackRollback, WantedRevision, guard_rollbacks, stack_basis};
 
-pub(super) fn wished(name: &str, image: &str) -> ServiceWish {
+pub(super) fn service_request(name: &str, image: &str) -> ServiceRequest {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.task.container.image = image.into();
     attach(&mut spec, "shop_default");
-    ServiceWish { spec, ..ServiceWish::default() }
+    ServiceRequest { spec, ..ServiceRequest::default() }
 }
 
-pub(super) fn content_of(text: &str) -> BlobWish {
-    BlobWish { data: SecretBytes(text.into()), ..BlobWish::default() }
+pub(super) fn content_of(text: &str) -> BlobRequest {
+    BlobRequest { data: SecretBytes(text.into()), ..BlobRequest::default() }
 }
 
 /// A database with a password, a migration, and a web service that waits for it.
-pub(super) fn shop(edit: impl FnOnce(&mut StackWish)) -> StackWish {
+pub(super) fn shop(edit: impl FnOnce(&mut StackRequest)) -> StackRequest {
     let gate = |service: &str, condition| vec![Gate { service: service.into(), condition, restarts: false }];
-    let mut db = wished("shop_db", "registry.test/db:1");
+    let mut db = service_request("shop_db", "registry.test/db:1");
     db.secrets.push(("shop_password".into(), FileTarget { name: "password".into(), ..FileTarget::default() }));
-    let mut migrate = wished("shop_migrate", "registry.test/tools:1");
+    let mut migrate = service_request("shop_migrate", "registry.test/tools:1");
     migrate.spec.mode = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     migrate.gates = gate("shop_db", Condition::Healthy);
-    let web =
-        ServiceWish { gates: gate("shop_migrate", Condition::Completed), ..wished("shop_web", "registry.test/web:1") };
-    let mut wish = StackWish {
+    let web = ServiceRequest {
+        gates: gate("shop_migrate", Condition::Completed),
+        ..service_request("shop_web", "registry.test/web:1")
+    };
+    let mut requested = StackRequest {
         name: "shop".into(),
         services: [db, migrate, web].into_iter().map(|service| (service.spec.name.clone(), service)).collect(),
         networks: vec![NetworkSpec { name: "shop_default".into(), driver: "overlay".into(), ..NetworkSpec::default() }],
         secrets: [("shop_password".into(), content_of("one"))].into(),
-        ..StackWish::default()
+        ..StackRequest::default()
     };
-    edit(&mut wish);
-    wish
+    edit(&mut requested);
+    requested
 }
 
-pub(super) fn spec_in<'a>(wish: &'a mut StackWish, name: &str) -> &'a mut ServiceSpec {
-    &mut wish.services.get_mut(name).unwrap().spec
+pub(super) fn spec_in<'a>(requested: &'a mut StackRequest, name: &str) -> &'a mut ServiceSpec {
+    &mut requested.services.get_mut(name).unwrap().spec
 }
 
-pub(super) fn shop_with_web(image: &str) -> StackWish {
-    shop(|wish| spec_in(wish, "shop_web").task.container.image = image.into())
+pub(super) fn shop_with_web(image: &str) -> StackRequest {
+    shop(|requested| spec_in(requested, "shop_web").task.container.image = image.into())
 }
 
-pub(super) fn deploying(wish: StackWish) -> Intent {
-    Intent::Deploy(Box::new(Deployment::new(wish, "ada")))
+pub(super) fn deploying(requested: StackRequest) -> Intent {
+    Intent::Deploy(Box::new(Deployment::new(requested, "ada")))
 }
 
 pub(super) fn rolling_back(stack: &str, to: Option<u64>) -> Intent {
@@ -251,7 +253,7 @@ fn a_rollback_leaves_out_a_migration_that_has_not_begun() {
 #[test]
 fn a_migration_runs_once_for_each_change_of_a_service_that_awaits_it() {
     let mut swarm = Swarm::with_shop();
-    let scaled = shop(|wish| spec_in(wish, "shop_web").mode = Mode::Replicated { replicas: 3 });
+    let scaled = shop(|requested| spec_in(requested, "shop_web").mode = Mode::Replicated { replicas: 3 });
     assert_eq!(swarm.roll_out(ADMIN, &deploying(scaled)), ["shop_web"]);
 
     let release = deploying(shop_with_web("registry.test/web:2"));
@@ -282,10 +284,10 @@ fn new_credentials_do_not_run_a_job_again() {
 #[test]
 fn a_service_restarts_with_a_dependency_that_asks_for_it() {
     let with_db = |image: &str| {
-        deploying(shop(|wish| {
-            spec_in(wish, "shop_db").task.container.image = image.into();
+        deploying(shop(|requested| {
+            spec_in(requested, "shop_db").task.container.image = image.into();
             let gate = Gate { service: "shop_db".into(), condition: Condition::Healthy, restarts: true };
-            wish.services.get_mut("shop_web").unwrap().gates.push(gate);
+            requested.services.get_mut("shop_web").unwrap().gates.push(gate);
         }))
     };
     let mut swarm = Swarm::with_shop();
@@ -305,7 +307,10 @@ fn a_scaled_count_stays_until_the_file_changes_it_and_other_edits_are_overwritte
 
     swarm.roll_out(ADMIN, &deploying(shop_with_web("registry.test/web:2")));
     assert_eq!(swarm.service("shop_web").spec.mode, Mode::Replicated { replicas: 5 });
-    swarm.roll_out(ADMIN, &deploying(shop(|wish| spec_in(wish, "shop_web").mode = Mode::Replicated { replicas: 2 })));
+    swarm.roll_out(
+        ADMIN,
+        &deploying(shop(|requested| spec_in(requested, "shop_web").mode = Mode::Replicated { replicas: 2 })),
+    );
     assert_eq!(swarm.service("shop_web").spec.mode, Mode::Replicated { replicas: 2 });
 }
 
@@ -340,19 +345,19 @@ fn a_stack_of_the_stock_cli_is_taken_over_with_its_tasks_network_and_secret() {
         });
     });
     swarm.deploy(ADMIN, stock).unwrap();
-    let mut service = wished("shop_web", "registry.test/web:1");
+    let mut service = service_request("shop_web", "registry.test/web:1");
     service.spec.task.networks[0].target = "shop_net".into();
     service.spec.task.container.extras =
         skep_model::extras::Extras { patient_start: true, ..Default::default() }.into_field();
     service.secrets.push(("shop_key".into(), FileTarget { name: "key".into(), ..FileTarget::default() }));
-    let wish = StackWish {
+    let requested = StackRequest {
         name: "shop".into(),
         services: [("shop_web".into(), service)].into(),
         networks: vec![NetworkSpec { name: "shop_net".into(), attachable: true, ..NetworkSpec::default() }],
         secrets: [("shop_key".into(), content_of("text"))].into(),
-        ..StackWish::default()
+        ..StackRequest::default()
     };
-    assert_eq!(swarm.roll_out(SHOP, &deploying(wish)), NOTHING);
+    assert_eq!(swarm.roll_out(SHOP, &deploying(requested)), NOTHING);
     assert_eq!(swarm.origins(), [Origin::Found, Origin::Files]);
     assert_eq!((swarm.view().networks().count(), swarm.view().secrets().count()), (4, 2));
 }
@@ -361,38 +366,54 @@ fn a_stack_of_the_stock_cli_is_taken_over_with_its_tasks_network_and_secret() {
 fn whatever_the_leader_could_not_write_is_refused_before_any_write() {
     let mut swarm = Swarm::with_shop();
     swarm.deploy(ADMIN, web("bank", |spec| publish(spec, 8080))).unwrap();
-    let mut post = StackWish { name: "post".into(), ..StackWish::default() };
-    let mut mail = wished("post_mail", "registry.test/mail:1");
+    let mut post = StackRequest { name: "post".into(), ..StackRequest::default() };
+    let mut mail = service_request("post_mail", "registry.test/mail:1");
     publish(&mut mail.spec, 25);
     post.services.insert("post_mail".into(), mail);
     swarm.ask(ADMIN, &deploying(post)).unwrap();
-    type Edit = fn(&mut StackWish);
+    type Edit = fn(&mut StackRequest);
     let cases: [(Edit, &str); 13] = [
-        (|wish| publish(spec_in(wish, "shop_web"), 8080), "8080/tcp, because the service bank_web of the stack bank"),
-        (|wish| publish(spec_in(wish, "shop_web"), 25), "the service post_mail"),
-        (|wish| publish(spec_in(wish, "shop_web"), 443), "skep's proxy"),
         (
-            |wish| ["shop_web", "shop_db"].iter().for_each(|name| publish(spec_in(wish, name), 81)),
+            |requested| publish(spec_in(requested, "shop_web"), 8080),
+            "8080/tcp, because the service bank_web of the stack bank",
+        ),
+        (|requested| publish(spec_in(requested, "shop_web"), 25), "the service post_mail"),
+        (|requested| publish(spec_in(requested, "shop_web"), 443), "skep's proxy"),
+        (
+            |requested| ["shop_web", "shop_db"].iter().for_each(|name| publish(spec_in(requested, name), 81)),
             "the service shop_db",
         ),
-        (|wish| _ = wish.services.insert("Bank_web".into(), wished("", "web")), "the name Bank_web is taken"),
-        (|wish| wish.networks[0].name = "bank_net".into(), "belongs to the stack bank: declare it with `external"),
-        (|wish| wish.networks[0].name = "mine".into(), "docker compose down"),
-        (|wish| wish.networks[0].internal = true, "another `internal`, and a network cannot change: give it a new"),
-        (|wish| _ = wish.secrets.insert("bank_key".into(), content_of("text")), "the secret bank_key exists"),
-        (|wish| wish.services.get_mut("shop_db").unwrap().secrets[0].0 = "absent".into(), "skep secret set absent"),
         (
-            |wish| spec_in(wish, "shop_web").task.container.image = "lost:1".into(),
+            |requested| _ = requested.services.insert("Bank_web".into(), service_request("", "web")),
+            "the name Bank_web is taken",
+        ),
+        (
+            |requested| requested.networks[0].name = "bank_net".into(),
+            "belongs to the stack bank: declare it with `external",
+        ),
+        (|requested| requested.networks[0].name = "mine".into(), "docker compose down"),
+        (
+            |requested| requested.networks[0].internal = true,
+            "another `internal`, and a network cannot change: give it a new",
+        ),
+        (|requested| _ = requested.secrets.insert("bank_key".into(), content_of("text")), "the secret bank_key exists"),
+        (
+            |requested| requested.services.get_mut("shop_db").unwrap().secrets[0].0 = "absent".into(),
+            "skep secret set absent",
+        ),
+        (
+            |requested| spec_in(requested, "shop_web").task.container.image = "lost:1".into(),
             "shop_web: cannot find the image lost:1",
         ),
-        (|wish| _ = wish.services.remove("shop_db"), "shop_migrate depends on shop_db"),
-        (|wish| spec_in(wish, "shop_web").task.container.args.push("x".repeat(720_000)), "may take 700"),
+        (|requested| _ = requested.services.remove("shop_db"), "shop_migrate depends on shop_db"),
+        (|requested| spec_in(requested, "shop_web").task.container.args.push("x".repeat(720_000)), "may take 700"),
     ];
     for (edit, text) in cases {
-        let mut wish = shop(edit);
+        let mut requested = shop(edit);
         // Two batches of uploads would come before the revision.
-        wish.configs = (0..2).map(|number| (format!("shop_big{number}"), content_of(&"x".repeat(900_000)))).collect();
-        let reason = refusal(swarm.admit(&caller(ADMIN), &deploying(wish)));
+        requested.configs =
+            (0..2).map(|number| (format!("shop_big{number}"), content_of(&"x".repeat(900_000)))).collect();
+        let reason = refusal(swarm.admit(&caller(ADMIN), &deploying(requested)));
         assert!(reason.contains(text), "{reason}");
     }
 }
@@ -400,10 +421,11 @@ fn whatever_the_leader_could_not_write_is_refused_before_any_write() {
 #[test]
 fn large_uploads_and_encrypted_networks_come_in_earlier_batches() {
     let mut swarm = Swarm::new();
-    let intent = deploying(shop(|wish| {
-        wish.configs = (0..3).map(|number| (format!("shop_big{number}"), content_of(&"x".repeat(900_000)))).collect();
-        wish.networks[0].driver_options.insert(ENCRYPTED_OPTION.into(), String::new());
-        wish.networks.push(NetworkSpec { name: "shop_back".into(), ..wish.networks[0].clone() });
+    let intent = deploying(shop(|requested| {
+        requested.configs =
+            (0..3).map(|number| (format!("shop_big{number}"), content_of(&"x".repeat(900_000)))).collect();
+        requested.networks[0].driver_options.insert(ENCRYPTED_OPTION.into(), String::new());
+        requested.networks.push(NetworkSpec { name: "shop_back".into(), ..requested.networks[0].clone() });
     }));
     let mut batches = 0;
     while swarm.view().get::<Stack>("shop").is_none() {
@@ -423,10 +445,10 @@ fn large_uploads_and_encrypted_networks_come_in_earlier_batches() {
 fn a_rollback_brings_back_secrets_and_networks_and_runs_no_job() {
     let mut swarm = Swarm::with_shop();
     let first = swarm.service("shop_db").spec.task.container.clone();
-    let second = shop(|wish| {
-        wish.secrets.insert("shop_password".into(), content_of("two"));
-        wish.networks[0].name = "shop_new".into();
-        wish.services.values_mut().for_each(|service| service.spec.task.networks[0].target = "shop_new".into());
+    let second = shop(|requested| {
+        requested.secrets.insert("shop_password".into(), content_of("two"));
+        requested.networks[0].name = "shop_new".into();
+        requested.services.values_mut().for_each(|service| service.spec.task.networks[0].target = "shop_new".into());
     });
     swarm.roll_out(ADMIN, &deploying(second));
     swarm.ask(ADMIN, &Intent::RemoveNetwork { reference: "shop_default".into() }).unwrap();
@@ -497,7 +519,7 @@ fn a_stack_that_is_being_removed_takes_no_deploy_and_no_service() {
 fn an_external_volume_that_no_node_has_is_refused() {
     let mut swarm = Swarm::new();
     swarm.join("n1");
-    let deploy = deploying(shop(|wish| wish.external_volumes = ["orders".into()].into()));
+    let deploy = deploying(shop(|requested| requested.external_volumes = ["orders".into()].into()));
     assert!(swarm.admit(&caller("admin"), &deploy).is_ok(), "a node that has not reported may have it");
     swarm.report("n1", |_| {});
     assert!(refusal(swarm.ask("admin", &deploy)).contains("no node has the external volume orders"));
@@ -509,7 +531,7 @@ fn an_external_volume_that_no_node_has_is_refused() {
 fn a_stack_that_takes_the_dashboards_port_is_warned() {
     let mut swarm = Swarm::new();
     swarm.ask(ADMIN, &Intent::UpdateSettings([("dashboard.port".into(), Some("9443".into()))].into())).unwrap();
-    let deploy = deploying(shop(|wish| publish(spec_in(wish, "shop_web"), 9443)));
+    let deploy = deploying(shop(|requested| publish(spec_in(requested, "shop_web"), 9443)));
     let is_warned = |swarm: &mut Swarm| {
         let warnings = swarm.admit(&caller("admin"), &deploy).unwrap().reply.warnings;
         warnings.iter().any(|warning| warning.starts_with("shop_web: the dashboard is off"))

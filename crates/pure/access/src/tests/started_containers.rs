@@ -12,7 +12,7 @@ use skep_model::service::Mode;
 use skep_model::stack::Outcome;
 use skep_model::stack::chores::RunRequest;
 use skep_model::stack::previews::PreviewSettings;
-use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::request::{ServiceRequest, StackRequest};
 use skep_routes::selection::is_other_proxy;
 
 use super::stacks::deploying;
@@ -83,20 +83,20 @@ fn take(swarm: &mut Swarm, stack: &str, step: &Step) -> Result<(), Denied> {
             if let Ok(live) = swarm.view().find_service(&spec.name) {
                 spec.mode = live.spec.mode;
             }
-            let services = [(spec.name.clone(), ServiceWish { spec, ..ServiceWish::default() })].into();
-            let wish = StackWish { name: stack.into(), services, ..StackWish::default() };
-            swarm.ask_as(&operator, &deploying(wish))?;
+            let services = [(spec.name.clone(), ServiceRequest { spec, ..ServiceRequest::default() })].into();
+            let requested = StackRequest { name: stack.into(), services, ..StackRequest::default() };
+            swarm.ask_as(&operator, &deploying(requested))?;
             swarm.end_with(stack, &swarm.wanted(stack), Outcome::Deployed);
             Ok(())
         }
         Step::Run { entrypoint, argument } => {
-            let wish = RunRequest {
+            let requested = RunRequest {
                 service: "web".into(),
                 entrypoint: entrypoint.map(Into::into),
                 command: vec![(*argument).into()],
                 ..RunRequest::default()
             };
-            swarm.ask_as(&operator, &Intent::RunOnce { stack: stack.into(), wish: Box::new(wish) }).map(drop)
+            swarm.ask_as(&operator, &Intent::RunOnce { stack: stack.into(), requested: Box::new(requested) }).map(drop)
         }
     }
 }

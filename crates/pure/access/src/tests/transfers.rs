@@ -120,7 +120,7 @@ fn a_renamed_volume_returns_to_a_snapshot_of_its_former_name() {
     swarm.save(DATA, super::restores::snapshot("early", 1));
     swarm.ask(ADMIN, &Intent::RemoveService { reference: "shop_web".into() }).unwrap();
     swarm.transfer(SHOP, Transfer::Rename { from: DATA.into(), to: to("shop_rows") }).unwrap();
-    let of_volume = super::restores::restore("shop_rows", |wish| wish.snapshot = "early".into());
+    let of_volume = super::restores::restore("shop_rows", |requested| requested.snapshot = "early".into());
     for restore in [of_volume, super::restores::shop("early"), super::restores::shop("")] {
         let run = swarm.ask(ADMIN, &restore).unwrap().reply.id;
         let Work::Restore { volumes, .. } = swarm.run_named(&run).work else { panic!("no restore") };

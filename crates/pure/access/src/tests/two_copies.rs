@@ -52,7 +52,7 @@ impl Swarm {
         };
         let (spec, mut status) = self.data();
         status.replication = Replication {
-            wish: Some(CopiesWish::default()),
+            requested: Some(CopiesRequest::default()),
             epoch: 5,
             pair: Some(Box::new(pair)),
             ..Replication::default()

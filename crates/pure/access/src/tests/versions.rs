@@ -1,6 +1,6 @@
 //! Tests of secrets and configs that have several versions under one name.
 
-use skep_model::stack::wish::{ArchiveWish, FilesWish};
+use skep_model::stack::request::{ArchiveRequest, FilesRequest};
 use skep_model::stack::{Origin, Outcome};
 use skep_model::task::{FileTarget, SecretReference};
 
@@ -47,7 +47,7 @@ impl Swarm {
 fn a_changed_file_replaces_only_its_users_and_the_name_follows_a_rollback() {
     let mut swarm = Swarm::with_shop();
     let good = swarm.wanted("shop");
-    let changed = deploying(shop(|wish| _ = wish.secrets.insert("shop_password".into(), content_of("two"))));
+    let changed = deploying(shop(|requested| _ = requested.secrets.insert("shop_password".into(), content_of("two"))));
     let admitted = swarm.ask(SHOP, &changed).unwrap();
     let audited = Vec::from_iter(admitted.audit.iter().map(|line| (line.action.as_str(), line.name.as_str())));
     assert_eq!(audited, [("secret.create", "shop_password.v2"), ("stack.deploy", "shop")]);
@@ -133,10 +133,10 @@ fn the_plain_name_stays_taken_while_a_version_is_left_and_removes_them_all() {
 #[test]
 fn shipped_files_have_versions_that_only_a_deploy_sets() {
     let shipping = |text: &str| {
-        let archive = ArchiveWish::Bytes(SecretBytes(text.into()));
+        let archive = ArchiveRequest::Bytes(SecretBytes(text.into()));
         let files =
-            FilesWish { name: "shop_site".into(), target: "/site".into(), is_seed: false, archive, rules: None };
-        deploying(shop(|wish| wish.services.get_mut("shop_db").unwrap().files.push(files)))
+            FilesRequest { name: "shop_site".into(), target: "/site".into(), is_seed: false, archive, rules: None };
+        deploying(shop(|requested| requested.services.get_mut("shop_db").unwrap().files.push(files)))
     };
     let mut swarm = Swarm::with_shop();
     for text in ["one", "two"] {

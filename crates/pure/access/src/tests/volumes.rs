@@ -139,7 +139,7 @@ pub(super) fn shop() -> Swarm {
 }
 
 #[test]
-fn a_move_is_recorded_as_a_wish_unless_it_is_plainly_impossible() {
+fn a_move_is_recorded_as_a_request_unless_it_is_plainly_impossible() {
     let mut swarm = shop();
     for node in ["old", "down", "drained"] {
         swarm.join(node);

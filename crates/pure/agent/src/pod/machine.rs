@@ -109,11 +109,11 @@ impl PodMachine {
         for (index, mut facts) in facts.containers.into_iter().enumerate().take(self.members.len()) {
             facts.termination_message = fit_message(&facts.termination_message, message_bytes);
             let member = &mut self.members[index];
-            let setback = member.observe(facts, self.ending.is_some());
+            let failed_attempt = member.observe(facts, self.ending.is_some());
             if let Some(report) = reported.filter(|_| is_first).and_then(|status| status.containers.get(index)) {
                 member.adopt(report);
             }
-            if let Some((at, words)) = setback.filter(|(at, _)| Some(*at) > counted_until) {
+            if let Some((at, words)) = failed_attempt.filter(|(at, _)| Some(*at) > counted_until) {
                 let sentence = format!("{} {words}", member.lifecycle.name);
                 self.count_failure(at, sentence);
             }

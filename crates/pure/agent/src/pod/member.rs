@@ -97,7 +97,7 @@ pub(super) struct Run {
 }
 
 /// A failed start or run: its time, and a sentence without its subject.
-pub(super) type Setback = (Timestamp, String);
+pub(super) type FailedAttempt = (Timestamp, String);
 
 impl Member {
     pub(super) fn new(
@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// Takes the newest facts. `is_ending` is true once the whole pod is being stopped.
-    pub(super) fn observe(&mut self, facts: RunFacts, is_ending: bool) -> Option<Setback> {
+    pub(super) fn observe(&mut self, facts: RunFacts, is_ending: bool) -> Option<FailedAttempt> {
         if facts.runs > self.facts.runs {
             // Runs that this machine has not seen have all ended.
             self.streak += facts.runs - self.facts.runs - 1;
@@ -194,7 +194,7 @@ impl Member {
         }
     }
 
-    fn exited(&mut self, mut exit: Exit, at: Timestamp) -> Option<Setback> {
+    fn exited(&mut self, mut exit: Exit, at: Timestamp) -> Option<FailedAttempt> {
         if at.since(self.facts.started_at) >= GOOD_RUN {
             self.streak = 0;
         }
@@ -208,7 +208,7 @@ impl Member {
         Some(self.fail(exit, at, words))
     }
 
-    fn fail(&mut self, exit: Exit, at: Timestamp, words: String) -> Setback {
+    fn fail(&mut self, exit: Exit, at: Timestamp, words: String) -> FailedAttempt {
         let RestartPolicy { condition, max_attempts, .. } = self.restart;
         let has_attempts = max_attempts == 0 || u64::from(self.streak) < max_attempts;
         if condition != RestartCondition::None && has_attempts {
@@ -229,7 +229,7 @@ impl Member {
     }
 
     /// Takes the outcome of an order about the present run.
-    pub(super) fn record(&mut self, action: Action, outcome: Outcome, now: Timestamp) -> Option<Setback> {
+    pub(super) fn record(&mut self, action: Action, outcome: Outcome, now: Timestamp) -> Option<FailedAttempt> {
         match (action, outcome) {
             (Action::Start, Outcome::Barred(cause)) => self.step = Step::Failed(Exit { code: NOT_STARTED, cause }),
             (Action::Start, Outcome::Lacks(lack)) if self.step == Step::Starting => {

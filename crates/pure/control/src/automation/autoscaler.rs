@@ -54,8 +54,8 @@ pub(super) struct Advice {
 /// It lives only in the leader's memory. A new one takes nothing away for one cooldown.
 pub(super) struct Autoscaler {
     samples: VecDeque<Sample>,
-    /// The wishes within the cooldown that no later one has reached, so the first is the highest.
-    wishes: VecDeque<(Timestamp, u64)>,
+    /// The recommendations within the cooldown that no later one has reached, so the first is the highest.
+    recommendations: VecDeque<(Timestamp, u64)>,
     burst_until: Timestamp,
     /// The start of the last step up, and the count before it.
     step: (Timestamp, u64),
@@ -69,7 +69,7 @@ impl Autoscaler {
     pub(super) fn new(now: Timestamp) -> Self {
         Self {
             samples: VecDeque::new(),
-            wishes: VecDeque::new(),
+            recommendations: VecDeque::new(),
             burst_until: Timestamp::ZERO,
             step: (Timestamp::ZERO, 0),
             count: 0,
@@ -86,13 +86,17 @@ impl Autoscaler {
         if sample.is_complete {
             self.complete_at = now;
         }
-        let (wish, reason) = self.wish(scale, count, window, now);
+        let (recommendation, reason) = self.recommendation(scale, count, window, now);
         // An idle task uses some CPU, so only requests keep a service awake.
         let is_idle = !std::mem::take(&mut self.was_used) && scale.may_sleep();
-        let wish = if is_idle { 0 } else { wish.max(1) };
+        let recommendation = if is_idle { 0 } else { recommendation.max(1) };
         let has_grown = std::mem::replace(&mut self.count, count) < count;
         let is_doubtful = tasks.are_updating || self.samples.iter().any(|sample| !sample.is_complete);
-        let highest = self.remember(if has_grown || is_doubtful { wish.max(count) } else { wish }, scale.cooldown, now);
+        let highest = self.remember(
+            if has_grown || is_doubtful { recommendation.max(count) } else { recommendation },
+            scale.cooldown,
+            now,
+        );
 
         let obstacle = if now.since(self.complete_at) > LONG_WINDOW + scale.warm_up {
             Some(Obstacle::Unmeasured)
@@ -100,10 +104,10 @@ impl Autoscaler {
             (highest > scale.max && count == scale.max).then_some(Obstacle::AtMaximum)
         };
         let cooldown = in_words(scale.cooldown);
-        let (count, reason) = if count == 0 && wish > 0 {
+        let (count, reason) = if count == 0 && recommendation > 0 {
             (1, "a request has arrived".to_owned())
-        } else if wish > count && !tasks.are_starting && self.samples.len() >= MIN_SAMPLES {
-            (wish.min(self.step_limit(count, now)), reason)
+        } else if recommendation > count && !tasks.are_starting && self.samples.len() >= MIN_SAMPLES {
+            (recommendation.min(self.step_limit(count, now)), reason)
         } else if highest == 0 {
             (0, format!("no request was in flight for {cooldown}"))
         } else if highest < count {
@@ -115,7 +119,7 @@ impl Autoscaler {
     }
 
     /// Returns the highest count that a target asks for, with the measurement.
-    fn wish(&mut self, scale: &Scale, count: u64, window: Duration, now: Timestamp) -> (u64, String) {
+    fn recommendation(&mut self, scale: &Scale, count: u64, window: Duration, now: Timestamp) -> (u64, String) {
         type Measure = fn(&Sample) -> f64;
         let targets: [(Option<f64>, &str, Measure); 3] = [
             (scale.cpu, "cores", |sample| sample.cores),
@@ -135,12 +139,13 @@ impl Autoscaler {
                 self.burst_until = now.plus(window);
             }
             let (load, window) = if now < self.burst_until && short.0 > long.0 { short } else { long };
-            let wish = if (load / capacity - 1.0).abs() <= TOLERANCE { count } else { (load / target).ceil() as u64 };
-            if wish >= highest.0 {
+            let recommendation =
+                if (load / capacity - 1.0).abs() <= TOLERANCE { count } else { (load / target).ceil() as u64 };
+            if recommendation >= highest.0 {
                 let time = in_words(window);
                 let shown = (target * 1000.0).round() / 1000.0;
                 highest = (
-                    wish,
+                    recommendation,
                     format!("the load was {load:.2} {unit} over {time}, with a target of {shown} for each task"),
                 );
             }
@@ -148,11 +153,11 @@ impl Autoscaler {
         highest
     }
 
-    /// Adds a wish, and returns the highest within the cooldown.
-    fn remember(&mut self, wish: u64, cooldown: Duration, now: Timestamp) -> u64 {
-        self.wishes.retain(|(at, earlier)| now.since(*at) < cooldown && *earlier > wish);
-        self.wishes.push_back((now, wish));
-        self.wishes[0].1
+    /// Adds a recommendation, and returns the highest within the cooldown.
+    fn remember(&mut self, recommendation: u64, cooldown: Duration, now: Timestamp) -> u64 {
+        self.recommendations.retain(|(at, earlier)| now.since(*at) < cooldown && *earlier > recommendation);
+        self.recommendations.push_back((now, recommendation));
+        self.recommendations[0].1
     }
 
     fn step_limit(&mut self, count: u64, now: Timestamp) -> u64 {

@@ -2,7 +2,7 @@
 
 use skep_model::Labels;
 use skep_model::certificate_request::{
-    AUTHORITY, AcmeSolver, CHAIN, CertificateIssuer, CertificateRequest, CertificateWish, PRIVATE_KEY, SignedKey,
+    AUTHORITY, AcmeSolver, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY, RequestedCertificate, SignedKey,
 };
 use skep_model::kubernetes::data::DataSet;
 use skep_model::kubernetes::{Document, ObjectName};
@@ -15,7 +15,7 @@ use crate::routing::Routing;
 
 /// An issuer with the values of its Secrets.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Signatory {
+pub enum ResolvedIssuer {
     OwnKey,
     Authority(SignedKey),
     /// Each name has the challenge that proves it.
@@ -59,40 +59,40 @@ pub fn content_of(view: &View, secret: &str) -> Option<SignedKey> {
 }
 
 /// Returns an issuer without names to prove, or what it lacks.
-pub fn of_issuer(view: &View, issuer: &CertificateIssuer) -> Result<Signatory, String> {
+pub fn of_issuer(view: &View, issuer: &CertificateIssuer) -> Result<ResolvedIssuer, String> {
     match issuer {
-        CertificateIssuer::SelfSigned => Ok(Signatory::OwnKey),
+        CertificateIssuer::SelfSigned => Ok(ResolvedIssuer::OwnKey),
         CertificateIssuer::Authority { secret } => {
             let missing = || format!("{secret} does not exist, or lacks {CHAIN} or {PRIVATE_KEY}");
-            content_of(view, secret).map(Signatory::Authority).ok_or_else(missing)
+            content_of(view, secret).map(ResolvedIssuer::Authority).ok_or_else(missing)
         }
         CertificateIssuer::Acme { roots, solvers } => {
             // All solvers have the same account, and one that lacks its token must not stop the others.
             let resolvers = solvers.iter().map(|solver| resolver(view, solver));
             let usable = resolvers.reduce(Result::or).ok_or("the issuer has no solver")??;
             let account = Box::new(Resolver { roots: roots.clone(), ..usable });
-            Ok(Signatory::Acme { account, names: Vec::new() })
+            Ok(ResolvedIssuer::Acme { account, names: Vec::new() })
         }
     }
 }
 
 /// Returns who signs a request, or why nobody does.
-pub fn of_request(view: &View, request: &Stored<'_, CertificateRequest>) -> Result<Signatory, String> {
-    let wish = &request.spec.wish;
-    let issuer = view.get::<CertificateIssuer>(&wish.issuer).map(|stored| stored.spec);
-    let mut signatory = match issuer {
+pub fn of_request(view: &View, request: &Stored<'_, CertificateRequest>) -> Result<ResolvedIssuer, String> {
+    let requested = &request.spec.requested;
+    let issuer = view.get::<CertificateIssuer>(&requested.issuer).map(|stored| stored.spec);
+    let mut resolved_issuer = match issuer {
         Some(issuer) => of_issuer(view, issuer)?,
-        None => of_settings(view, &wish.issuer).ok_or_else(|| format!("{} does not exist", wish.issuer))?,
+        None => of_settings(view, &requested.issuer).ok_or_else(|| format!("{} does not exist", requested.issuer))?,
     };
-    if !request.spec.is_approved && issuer.is_none_or(|issuer| is_for_admins(&wish.issuer, issuer)) {
+    if !request.spec.is_approved && issuer.is_none_or(|issuer| is_for_admins(&requested.issuer, issuer)) {
         return Err(format!(
             "only an admin may use {}: delete the Certificate, and have an admin create it",
-            wish.issuer
+            requested.issuer
         ));
     }
-    if let Signatory::Acme { account, names } = &mut signatory {
+    if let ResolvedIssuer::Acme { account, names } = &mut resolved_issuer {
         let labels = view.get::<Document>(request.name).map(|stored| stored.spec.labels.clone()).unwrap_or_default();
-        for name in names_to_prove(wish)? {
+        for name in names_to_prove(requested)? {
             let challenge = match issuer {
                 Some(CertificateIssuer::Acme { solvers, .. }) => {
                     resolver(view, solver_for(solvers, &name, &labels)?)?.challenge
@@ -105,24 +105,24 @@ pub fn of_request(view: &View, request: &Stored<'_, CertificateRequest>) -> Resu
             names.push((name, challenge));
         }
     }
-    Ok(signatory)
+    Ok(resolved_issuer)
 }
 
 /// A resolver of the proxy stands in for the issuer of its name.
-fn of_settings(view: &View, issuer: &str) -> Option<Signatory> {
+fn of_settings(view: &View, issuer: &str) -> Option<ResolvedIssuer> {
     let files = proxy::files(view.secrets().map(|secret| &**secret));
     let mut settings = Settings::parse(&view.only::<ProxySettings>().0, &files);
     let account = Box::new(settings.resolvers.remove(&ObjectName::parse(issuer)?.name)??);
-    Some(Signatory::Acme { account, names: Vec::new() })
+    Some(ResolvedIssuer::Acme { account, names: Vec::new() })
 }
 
-fn names_to_prove(wish: &CertificateWish) -> Result<Vec<String>, String> {
-    if wish.is_authority || !wish.uris.is_empty() || !wish.emails.is_empty() {
+fn names_to_prove(requested: &RequestedCertificate) -> Result<Vec<String>, String> {
+    if requested.is_authority || !requested.uris.is_empty() || !requested.emails.is_empty() {
         return Err("an ACME server signs no isCA, uris or emailAddresses: use an issuer of the type ca".to_owned());
     }
-    let mut names = wish.hosts.clone();
-    names.extend(wish.addresses.iter().map(ToString::to_string));
-    names.extend(wish.common_name().map(str::to_lowercase));
+    let mut names = requested.hosts.clone();
+    names.extend(requested.addresses.iter().map(ToString::to_string));
+    names.extend(requested.common_name().map(str::to_lowercase));
     names.sort();
     names.dedup();
     Ok(names)

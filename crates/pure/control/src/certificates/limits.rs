@@ -16,7 +16,7 @@ use skep_routes::resolver::LETS_ENCRYPT;
 use skep_store::View;
 
 use super::Held;
-use super::issuers::{self, Signatory};
+use super::issuers::{self, ResolvedIssuer};
 
 /// A token bucket.
 struct Limit {
@@ -77,8 +77,8 @@ impl Usage {
         });
         let first_grants = view.all::<CertificateRequest>().filter_map(|request| {
             let granted = request.status.granted.as_ref().filter(|granted| granted.revision == 1)?;
-            let Ok(Signatory::Acme { account, .. }) = issuers::of_request(view, &request) else { return None };
-            let name = granted.wish.hosts.first().map(String::as_str);
+            let Ok(ResolvedIssuer::Acme { account, .. }) = issuers::of_request(view, &request) else { return None };
+            let name = granted.requested.hosts.first().map(String::as_str);
             (Issuer::Acme(*account).name() == LETS_ENCRYPT).then_some((granted.not_before.plus(BACKDATING), name))
         });
         let mut orders: Vec<_> = first_certificates.chain(first_grants).chain(failures).collect();

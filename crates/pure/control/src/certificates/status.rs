@@ -46,7 +46,7 @@ pub fn rows(
     }
     for request in view.all::<CertificateRequest>() {
         let Some(failure) = &request.status.attempt.failure else { continue };
-        let (name, issuer) = (request.name.to_owned(), request.spec.wish.issuer.clone());
+        let (name, issuer) = (request.name.to_owned(), request.spec.requested.issuer.clone());
         rows.push(CertificateStatus { name, issuer, expires: String::new(), error: failure.error.clone() });
     }
     rows.sort_by(|a, b| a.name.cmp(&b.name));

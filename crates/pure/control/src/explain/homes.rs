@@ -156,7 +156,7 @@ impl ServiceContext<'_> {
     pub(super) fn unready_copies(&self) -> Vec<Finding> {
         let risks = self.volumes().into_iter().filter_map(|Stored { name, status, .. }| {
             let replication = &status.replication;
-            replication.wish?;
+            replication.requested?;
             let pair = replication.pair.as_ref();
             let lost = pair.and_then(|pair| pair.second_node()).filter(|node| self.view.is_node_lost(node));
             let reason = match (&replication.problem, lost) {

@@ -64,7 +64,7 @@ fn is_on_one_host(view: &View, service: &Service) -> bool {
     }
     let mut nodes = view.tasks_of_service(&service.id).filter(|task| task.is_live()).map(|task| task.node_id.as_ref());
     let Some((first @ Some(_), second)) = nodes.next().zip(nodes.next()) else { return false };
-    first == second && nodes.all(|node| node == first) && skep_model::overlap::hindrance(&service.spec).is_none()
+    first == second && nodes.all(|node| node == first) && skep_model::overlap::overlap_obstacle(&service.spec).is_none()
 }
 
 impl Relations {

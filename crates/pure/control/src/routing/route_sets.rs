@@ -31,7 +31,7 @@ pub(super) fn exist(view: &View) -> bool {
     view.all::<RouteSet>().any(|stored| stored.spec.has_routers())
         || view
             .all::<CertificateRequest>()
-            .any(|stored| stored.spec.is_approved && proves_by_http(&stored.spec.wish.issuer))
+            .any(|stored| stored.spec.is_approved && proves_by_http(&stored.spec.requested.issuer))
 }
 
 /// Each object travels like a service, under an id that is made of its name.

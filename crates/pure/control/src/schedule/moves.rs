@@ -10,7 +10,7 @@ use std::time::Duration;
 use skep_model::automation::placement::{Moves, TaskMove};
 use skep_model::automation::{AutomationRecord, Feature};
 use skep_model::node::{Node, NodeState};
-use skep_model::overlap::{self, Hindrance};
+use skep_model::overlap::{self, OverlapObstacle};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{Task, TaskState};
 use skep_model::{ServiceId, TaskId};
@@ -125,7 +125,7 @@ fn is_movable(view: &View, service: &Service) -> bool {
         && matches!(update, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
         && !is_rolling_out(view, service)
         && view.tasks_of_service(&service.id).all(is_settled)
-        && !overlap::hindrance(&service.spec).is_some_and(Hindrance::holds_across_nodes)
+        && !overlap::overlap_obstacle(&service.spec).is_some_and(OverlapObstacle::holds_across_nodes)
         && !view.tasks_of_service(&service.id).any(|task| task.is_wanted() && has_home_on_its_node(view, task))
 }
 

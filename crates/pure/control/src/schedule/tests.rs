@@ -326,7 +326,7 @@ fn a_node_where_a_service_fails_is_chosen_last() {
 
 /// Spec of one of three services.
 #[derive(Clone, Debug)]
-struct Wish {
+struct UserRequest {
     replicas: u64,
     global: bool,
     cpus: i64,
@@ -339,18 +339,18 @@ struct Wish {
     updated: bool,
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn requested() -> impl Strategy<Value = UserRequest> {
     let usually_not = || prop::bool::weighted(0.25);
     let switches = (usually_not(), usually_not(), usually_not(), any::<bool>(), any::<bool>());
     (0..9u64, 0..3i64, 0..2i64, 0..4u64, switches).prop_map(
-        |(replicas, cpus, gpus, max_replicas, (global, host_port, zone, spread, updated))| Wish {
+        |(replicas, cpus, gpus, max_replicas, (global, host_port, zone, spread, updated))| UserRequest {
             max_replicas: max_replicas % 3,
-            ..Wish { replicas, global, cpus, gpus, max_replicas, host_port, zone, spread, updated }
+            ..UserRequest { replicas, global, cpus, gpus, max_replicas, host_port, zone, spread, updated }
         },
     )
 }
 
-impl Wish {
+impl UserRequest {
     fn create(&self, world: &mut World, name: &str) {
         let service = world.create(name, |s| {
             let gpus: Vec<_> = (self.gpus > 0).then(|| discrete("GPU", self.gpus)).into_iter().collect();
@@ -383,7 +383,7 @@ proptest! {
 
     /// The load that is kept up to date during a batch equals the load that is computed anew from the store.
     #[test]
-    fn tasks_placed_together_get_the_nodes_they_would_get_alone(before in wish(), wishes in prop::collection::vec(wish(), 1..4)) {
+    fn tasks_placed_together_get_the_nodes_they_would_get_alone(before in requested(), requests in prop::collection::vec(requested(), 1..4)) {
         let nodes = ["n1", "n2", "n3", "n4"];
         let mut world = World::new(nodes.len());
         for (node, zone) in nodes.into_iter().zip(["a", "a", "b", "b"]) {
@@ -393,7 +393,7 @@ proptest! {
         before.create(&mut world, "before");
         world.settle();
         nodes.iter().for_each(|node| world.availability(node, Availability::Pause));
-        wishes.iter().enumerate().for_each(|(number, wish)| wish.create(&mut world, &format!("web{number}")));
+        requests.iter().enumerate().for_each(|(number, requested)| requested.create(&mut world, &format!("web{number}")));
         nodes.iter().for_each(|node| world.availability(node, Availability::Active));
 
         let together = placed(assign(world.view(), world.now, &crate::faults::Isolation::default()));

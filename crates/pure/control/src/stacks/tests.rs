@@ -18,7 +18,7 @@ use skep_model::{STACK_LABEL, TaskId};
 use skep_store::{Batch, Change, Store};
 
 use super::*;
-use crate::preview::preview;
+use crate::deploy_plan::plan_deploy;
 use crate::tests::{World, replicas};
 
 const STACK: &str = "shop";
@@ -152,7 +152,7 @@ impl World {
         let mut scratch = Store::from(self.view().clone());
         let batch = Batch::new(self.now, admitted(self.view(), content, false));
         scratch.apply(self.view().index() + 1, 1, &batch).unwrap();
-        preview(self.view(), scratch.read(), STACK, Default::default(), self.now, || false)
+        plan_deploy(self.view(), scratch.read(), STACK, Default::default(), self.now, || false)
     }
 }
 

@@ -17,7 +17,7 @@ use skep_routes::previews::PORT_LABEL;
 use skep_store::{Format, View};
 
 use super::comeback::last_start;
-use super::sight::{FIRST_EPHEMERAL_PORT, PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, Sight, State, Trouble};
+use super::observations::{FIRST_EPHEMERAL_PORT, Observations, PAGE_TIMEOUT, PERIOD, RELEASE_PERIOD, State, Trouble};
 use super::sites::Site;
 use super::traffic::{Versions, Window};
 use crate::census::{Census, longest_start, start_allowance};
@@ -46,7 +46,7 @@ pub(super) struct Case<'a> {
     pub(super) site: &'a Site,
     pub(super) before: &'a SiteVerdict,
     /// The tasks that run.
-    pub(super) tasks: Vec<(&'a Arc<Task>, &'a Sight)>,
+    pub(super) tasks: Vec<(&'a Arc<Task>, &'a Observations)>,
     /// The ports on which no host's proxy can listen.
     pub(super) closed_ports: &'a [u16],
     pub(super) release: Option<Timestamp>,
@@ -90,7 +90,7 @@ impl<'a> Case<'a> {
             let has_failed = matches!(state, ProofState::Failed { .. });
             if has_failed
                 && let Some(fault) = &mut verdict.fault
-                && !self.serving().any(|(_, sight)| sight.is_well())
+                && !self.serving().any(|(_, observations)| observations.is_well())
             {
                 fault.severity = FaultSeverity::Down;
             }
@@ -138,14 +138,14 @@ impl<'a> Case<'a> {
 
     /// Whether a task on probation may get visitors.
     pub(super) fn may_serve(&self, task: &Task) -> bool {
-        let Some((_, sight)) = self.tasks.iter().find(|(own, _)| own.id == task.id) else { return false };
-        let listens = |sight: &Sight| sight.open_ports().next().is_some();
+        let Some((_, observations)) = self.tasks.iter().find(|(own, _)| own.id == task.id) else { return false };
+        let listens = |observations: &Observations| observations.open_ports().next().is_some();
         // A backend has no port that is known to matter. It must listen if its old tasks do.
         let is_behind = !self.before.has_served
-            && !listens(sight)
+            && !listens(observations)
             && self.serving().any(|(_, old)| !old.is_well() || listens(old))
             && self.now.since(task.meta.updated_at) < self.limited(SILENT_START);
-        sight.is_well() && !is_behind
+        observations.is_well() && !is_behind
     }
 
     fn versions(&self) -> Versions {
@@ -160,7 +160,7 @@ impl<'a> Case<'a> {
     }
 
     /// The tasks that get visitors.
-    fn serving(&self) -> impl Iterator<Item = (&'a Arc<Task>, &'a Sight)> {
+    fn serving(&self) -> impl Iterator<Item = (&'a Arc<Task>, &'a Observations)> {
         self.tasks.iter().copied().filter(|(task, _)| !task.is_on_probation)
     }
 
@@ -172,21 +172,24 @@ impl<'a> Case<'a> {
             && self
                 .tasks
                 .iter()
-                .all(|(task, sight)| self.service.is_current(task) && sight.open_ports().next().is_some())
+                .all(|(task, observations)| self.service.is_current(task) && observations.open_ports().next().is_some())
         {
             verdict.listens_since = newest.max(Some(self.now));
         }
-        let well = self.tasks.iter().filter(|(_, sight)| sight.is_well());
-        let Some((task, sight)) = well.max_by_key(|(task, _)| (self.service.is_current(task), task.meta.created_at))
+        let well = self.tasks.iter().filter(|(_, observations)| observations.is_well());
+        let Some((task, observations)) =
+            well.max_by_key(|(task, _)| (self.service.is_current(task), task.meta.created_at))
         else {
             return;
         };
         let published = BTreeSet::from_iter(Target::published(self.service).map(|target| target.port));
-        verdict.main_port = sight.open_ports().chain(verdict.main_port).filter(|port| published.contains(port)).min();
-        if self.view.format() >= Format::FOURTH && sight.listeners.is_some() {
+        verdict.main_port =
+            observations.open_ports().chain(verdict.main_port).filter(|port| published.contains(port)).min();
+        if self.view.format() >= Format::FOURTH && observations.listeners.is_some() {
             // A published port of passive FTP is open only for a moment.
-            let lasting = |port: &u16| !published.contains(port) || sight.has_kept_listening_on(*port);
-            let open = sight.open_ports().filter(|port| *port < FIRST_EPHEMERAL_PORT || published.contains(port));
+            let lasting = |port: &u16| !published.contains(port) || observations.has_kept_listening_on(*port);
+            let open =
+                observations.open_ports().filter(|port| *port < FIRST_EPHEMERAL_PORT || published.contains(port));
             let earlier = self.before.known_ports.iter().copied().filter(|port| published.contains(port));
             let all = BTreeSet::from_iter(open.filter(lasting).chain(earlier));
             verdict.known_ports = all.into_iter().take(MAX_KNOWN_PORTS).collect();
@@ -196,18 +199,18 @@ impl<'a> Case<'a> {
             .filter(|port| port.protocol == Protocol::Tcp && port.published_port != 0)
             .filter_map(|port| {
                 let known = self.before.served_ports.get(&port.published_port).copied();
-                let target = if sight.listens_on(port.target_port) { port.target_port } else { known? };
+                let target = if observations.listens_on(port.target_port) { port.target_port } else { known? };
                 Some((port.published_port, target))
             })
             .collect();
         verdict.has_served = verdict.main_port.is_some() || !self.site.routed.is_empty();
         if !self.site.routed.is_empty() {
-            verdict.default_port = sight.implied_port;
+            verdict.default_port = observations.implied_port;
         }
         // A release that is rolled back must not raise the bar for the old one.
         if self.release.is_none() && self.service.is_current(task) {
             let is_found = |answer: &PageAnswer| matches!(answer, PageAnswer::Status(..400));
-            let pages = sight
+            let pages = observations
                 .answers
                 .iter()
                 .filter(|(page, answer)| is_found(answer) || self.before.pages.contains(&page.url()));
@@ -238,29 +241,34 @@ impl<'a> Case<'a> {
 
     fn fault_of_tasks(&self) -> Option<SiteFault> {
         let before = self.before.fault.as_ref().filter(|fault| fault.source == FaultSource::Tasks);
-        let unwell = Vec::from_iter(self.serving().filter(|(_, sight)| !sight.is_well()).map(|(_, sight)| sight));
+        let unwell = Vec::from_iter(
+            self.serving().filter(|(_, observations)| !observations.is_well()).map(|(_, observations)| observations),
+        );
         unwell.first()?;
         let is_total = unwell.len() == self.serving().count();
         // A site has no visitors to lose before its first start.
         let is_outage = is_total && (self.before.has_served || self.release.is_none());
-        let settled = unwell.iter().find_map(|sight| match sight.has_started {
-            true => sight.confirmed_trouble(),
-            false if matches!(sight.trouble_for(Duration::ZERO), Some(Trouble::NotYetListening(_))) => None,
-            false if is_outage => sight.trouble_for(SLOW_START),
-            false => sight.trouble_for(self.allowance(sight)),
+        let settled = unwell.iter().find_map(|observations| match observations.has_started {
+            true => observations.confirmed_trouble(),
+            false if matches!(observations.trouble_for(Duration::ZERO), Some(Trouble::NotYetListening(_))) => None,
+            false if is_outage => observations.trouble_for(SLOW_START),
+            false => observations.trouble_for(self.allowance(observations)),
         });
         if let Some(trouble) = settled {
             let severity = if is_total { FaultSeverity::Down } else { FaultSeverity::Degraded };
             return Some(fault(severity, FaultSource::Tasks, &self.describe(trouble)));
         }
-        let early =
-            unwell.iter().filter(|sight| !sight.has_started).find_map(|sight| sight.trouble_for(RELEASE_PERIOD));
+        let early = unwell
+            .iter()
+            .filter(|observations| !observations.has_started)
+            .find_map(|observations| observations.trouble_for(RELEASE_PERIOD));
         let severity = self.before.fault.as_ref().map_or(FaultSeverity::Starting, |fault| fault.severity);
         early.map(|trouble| fault(severity, FaultSource::Tasks, &self.describe(trouble))).or_else(|| before.cloned())
     }
 
     fn describe(&self, trouble: &Trouble) -> Finding {
-        let alike = || self.tasks.iter().filter(|(_, sight)| sight.trouble_for(Duration::ZERO) == Some(trouble));
+        let alike =
+            || self.tasks.iter().filter(|(_, observations)| observations.trouble_for(Duration::ZERO) == Some(trouble));
         let tasks = Vec::from_iter(alike().map(|(task, _)| Arc::clone(task)));
         let (view, logs) = (self.view, self.service.spec.logs_command());
         let who = names(view, &tasks);
@@ -273,9 +281,10 @@ impl<'a> Case<'a> {
             Trouble::RouteClosed(port) | Trouble::PortClosed(port) => {
                 let published =
                     Target::published(self.service).find(|target| *trouble == Trouble::PortClosed(target.port));
-                let listeners = Vec::from_iter(
-                    alike().filter_map(|(task, sight)| Some((Arc::clone(task), sight.listeners.as_deref()?))),
-                );
+                let listeners =
+                    Vec::from_iter(alike().filter_map(|(task, observations)| {
+                        Some((Arc::clone(task), observations.listeners.as_deref()?))
+                    }));
                 let found =
                     unreachable(view, &published.unwrap_or(Target::routed(*port)), &listeners).into_iter().next();
                 return found
@@ -292,7 +301,8 @@ impl<'a> Case<'a> {
             }
             PageAnswer::Broken(reason) => {
                 let says = format!("{url} gets no valid HTTP answer from {who}: {reason:.200}.");
-                let ports = alike().flat_map(|(_, sight)| &sight.answers).filter(|(page, _)| page.url() == *url);
+                let ports =
+                    alike().flat_map(|(_, observations)| &observations.answers).filter(|(page, _)| page.url() == *url);
                 let port = ports.map(|(page, _)| page.server.port).next().unwrap_or_default();
                 return say(
                     says,
@@ -314,7 +324,7 @@ impl<'a> Case<'a> {
     }
 
     /// Time for which a new task may show its trouble. Silence is no sign of a mistake: the task may be migrating.
-    fn allowance(&self, sight: &Sight) -> Duration {
+    fn allowance(&self, observations: &Observations) -> Duration {
         let (served, known) = (&self.before.served_ports, &self.before.known_ports);
         let is_expected = |port: u16| {
             port >= FIRST_EPHEMERAL_PORT
@@ -322,20 +332,20 @@ impl<'a> Case<'a> {
                 || self.site.routed.contains_key(&port)
                 || (known.contains(&port) && self.before.default_port != Some(port))
         };
-        let of_mistake = match sight.trouble_for(Duration::ZERO) {
+        let of_mistake = match observations.trouble_for(Duration::ZERO) {
             // A gateway waits for its backend with these.
             Some(Trouble::Answer { answer: PageAnswer::Status(502 | 504), .. }) => None,
             Some(Trouble::Answer { answer: PageAnswer::Status(..502), .. }) => Some(WRONG_ANSWER),
-            _ if sight.has_started => Some(WRONG_ANSWER),
+            _ if observations.has_started => Some(WRONG_ANSWER),
             Some(Trouble::PortClosed(_))
-                if !served.is_empty() && served.values().all(|port| sight.listens_on(*port)) =>
+                if !served.is_empty() && served.values().all(|port| observations.listens_on(*port)) =>
             {
                 Some(WRONG_ANSWER)
             }
             Some(Trouble::Answer { answer: PageAnswer::Broken(_), .. }) => Some(WRONG_PORT),
             // Without an earlier task no port is unknown. RabbitMQ opens two others long before that of its site.
             Some(Trouble::RouteClosed(port) | Trouble::PortClosed(port)) if self.before.has_served => {
-                sight.listens_in_place_of(*port, is_expected).then_some(WRONG_PORT)
+                observations.listens_in_place_of(*port, is_expected).then_some(WRONG_PORT)
             }
             Some(_) | None => None,
         };
@@ -427,8 +437,8 @@ impl<'a> Case<'a> {
                 fault.severity == FaultSeverity::Down && !new.is_empty() && self.now.since(begun) > RELEASE_PERIOD * 2;
             return if is_final { failed(&fault.says, &fault.advice, None) } else { ProofState::Pending(fault.says) };
         }
-        for (task, sight) in &new {
-            let State::Troubled { trouble, since, until } = &sight.state else { continue };
+        for (task, observations) in &new {
+            let State::Troubled { trouble, since, until } = &observations.state else { continue };
             let Finding { says, advice, .. } = self.describe(trouble);
             // A service that is yet to come may be the missing one, unless it waits for this task.
             let may_fail = self.is_stack_written() || task.is_on_probation || self.recovery.is_some();
@@ -437,11 +447,11 @@ impl<'a> Case<'a> {
             let since = if is_inherited { self.last_start().max(begun) } else { *since };
             let since = since.max(self.recovery.unwrap_or_default());
             let waited = until.since(self.stack_settles_at().max(since));
-            if let Some(limit) = self.wait_for_optional_port(trouble, sight) {
+            if let Some(limit) = self.wait_for_optional_port(trouble, observations) {
                 if waited >= limit {
                     continue;
                 }
-            } else if may_fail && waited >= self.allowance(sight) {
+            } else if may_fail && waited >= self.allowance(observations) {
                 return failed(
                     &says,
                     &format!("{advice} The label skep.update-deadline gives a slow start more time."),
@@ -456,7 +466,7 @@ impl<'a> Case<'a> {
         {
             return failed(&says, "", new.first().map(|(task, _)| task.as_ref()));
         }
-        let is_known = new.iter().all(|(_, sight)| sight.state != State::Unknown);
+        let is_known = new.iter().all(|(_, observations)| observations.state != State::Unknown);
         if is_known && is_healthy(self.view, self.service) {
             ProofState::Passed
         } else {
@@ -466,11 +476,11 @@ impl<'a> Case<'a> {
 
     /// Returns how long the proof waits for a port that has served no visitor. Such a port fails no release, because
     /// Compose does not mind it either.
-    fn wait_for_optional_port(&self, trouble: &Trouble, sight: &Sight) -> Option<Duration> {
+    fn wait_for_optional_port(&self, trouble: &Trouble, observations: &Observations) -> Option<Duration> {
         let is_optional = matches!(trouble, Trouble::PortClosed(_) | Trouble::NotYetListening(_));
         // A port that the last tasks have never opened must not slow every deploy down.
         let limit = if self.before.outage().is_some() { WRONG_ANSWER } else { self.limited(SILENT_START) };
-        (is_optional && !self.before.has_served).then(|| limit.min(self.allowance(sight)))
+        (is_optional && !self.before.has_served).then(|| limit.min(self.allowance(observations)))
     }
 
     /// Whether the deploy will remove a service with routes at its end. A renamed one has the same until then.

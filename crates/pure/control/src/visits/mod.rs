@@ -11,7 +11,7 @@
 mod backends;
 mod comeback;
 mod judge;
-mod sight;
+mod observations;
 mod sites;
 #[cfg(test)]
 mod tests;
@@ -24,8 +24,8 @@ use std::time::Duration;
 use self::backends::{expected_ports, is_backend};
 pub use self::comeback::start_proof;
 use self::judge::Case;
-pub use self::sight::PAGE_TIMEOUT;
-use self::sight::{PERIOD, RELEASE_PERIOD, Sight, Watch};
+pub use self::observations::PAGE_TIMEOUT;
+use self::observations::{Observations, PERIOD, RELEASE_PERIOD, Watch};
 pub use self::sites::{Page, Sites};
 use self::traffic::Window;
 use crate::stacks::{
@@ -79,7 +79,7 @@ pub struct Round {
 
 #[derive(Default)]
 pub struct Visitor {
-    sights: BTreeMap<TaskId, Sight>,
+    observed_tasks: BTreeMap<TaskId, Observations>,
     hosts: BTreeMap<NodeId, Host>,
     windows: BTreeMap<ServiceId, Window>,
     /// The requests that have been reported since the last step, by router.
@@ -110,16 +110,16 @@ impl Visitor {
     pub fn take(&mut self, report: Report) {
         match report {
             Report::Visited { task, answers } => {
-                if let Some(sight) = self.sights.get_mut(&task) {
-                    sight.take_pages(answers);
+                if let Some(observations) = self.observed_tasks.get_mut(&task) {
+                    observations.take_pages(answers);
                 }
             }
             Report::Asked { node, answer } => {
                 let host = self.hosts.entry(node).or_default();
                 let HostAnswer { mut listeners, routers, closed_ports } = answer.unwrap_or_default();
                 for (task, container) in host.asked.take().unwrap_or_default() {
-                    if let Some(sight) = self.sights.get_mut(&task) {
-                        sight.take_listeners(listeners.remove(&container));
+                    if let Some(observations) = self.observed_tasks.get_mut(&task) {
+                        observations.take_listeners(listeners.remove(&container));
                     }
                 }
                 let Some(totals) = routers else { return };
@@ -146,7 +146,7 @@ impl Visitor {
         let backends = BTreeSet::from_iter(view.services().filter(|it| is_backend(view, &sites, it)).map(|it| &it.id));
         let is_judged =
             |id: &ServiceId| sites.by_service.contains_key(id) || backends.contains(id) || awaited.contains(id);
-        self.sights
+        self.observed_tasks
             .retain(|id, _| view.task(id).is_some_and(|task| is_judged(&task.service_id) && is_checked(view, task)));
         self.windows.retain(|id, _| is_judged(id));
         self.hosts.retain(|id, _| view.node(id).is_some() && !view.is_down(id));
@@ -173,9 +173,12 @@ impl Visitor {
             let expected = backends.contains(&service.id).then(|| expected_ports(view, service, &before));
             let watch = Watch { site, service, verdict: &before, release: release.or(recovery), is_awaited, expected };
             for task in &tasks {
-                self.sights.entry(task.id.clone()).or_insert_with(|| Sight::new(task, now)).follow(&watch, task);
+                self.observed_tasks
+                    .entry(task.id.clone())
+                    .or_insert_with(|| Observations::new(task, now))
+                    .follow(&watch, task);
             }
-            let tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, &self.sights[&task.id])));
+            let tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, &self.observed_tasks[&task.id])));
             let case = Case {
                 view,
                 service,
@@ -230,24 +233,24 @@ impl Visitor {
     }
 
     fn order(&mut self, view: &View, counting_period: Option<Duration>, round: &mut Round, now: Timestamp) {
-        let checked = self.sights.values().filter(|sight| sight.needs_checks()).count();
+        let checked = self.observed_tasks.values().filter(|observations| observations.needs_checks()).count();
         let period = PERIOD * checked.div_ceil(TASKS_PER_PERIOD).max(1) as u32;
         let mut questions = BTreeMap::<&NodeId, Vec<(TaskId, String)>>::new();
-        for (id, sight) in &mut self.sights {
+        for (id, observations) in &mut self.observed_tasks {
             let Some(task) = view.task(id) else { continue };
-            if let Some((at, address)) = sight.next_visit(period)
+            if let Some((at, address)) = observations.next_visit(period)
                 && round.has_come(at, now)
             {
-                round.orders.push(Order::Visit { task: id.clone(), address, pages: sight.begin_visit(now) });
+                round.orders.push(Order::Visit { task: id.clone(), address, pages: observations.begin_visit(now) });
             }
             let Some((node, container)) = task.node_id.as_ref().zip(task.status.container.as_ref()) else { continue };
             let is_free = self.hosts.get(node).is_none_or(|host| host.asked.is_none());
             let asked = questions.entry(node).or_default();
             if is_free
                 && asked.len() < MAX_ASKED_CONTAINERS
-                && sight.next_look(period).is_some_and(|at| round.has_come(at, now))
+                && observations.next_look(period).is_some_and(|at| round.has_come(at, now))
             {
-                sight.begin_look(now);
+                observations.begin_look(now);
                 asked.push((id.clone(), container.container_id.clone()));
             }
         }
@@ -258,7 +261,8 @@ impl Visitor {
             let host = self.hosts.entry(node.clone()).or_default();
             let asked = questions.remove(node).unwrap_or_default();
             let counts = host.asked.is_none()
-                && counting_period.is_some_and(|period| round.has_come(sight::next_beat(host.counted_at, period), now));
+                && counting_period
+                    .is_some_and(|period| round.has_come(observations::next_beat(host.counted_at, period), now));
             if counts {
                 host.counted_at = now;
             }

@@ -11,7 +11,7 @@ use skep_model::usage::RequestCounts;
 use skep_model::verdict::{FaultSeverity, FaultSource, SiteFault};
 use skep_model::{ServiceId, Timestamp};
 
-use super::sight::{PERIOD, RELEASE_PERIOD};
+use super::observations::{PERIOD, RELEASE_PERIOD};
 
 /// The last requests are those of this time, or older ones up to [`ENOUGH_REQUESTS`].
 const RECENT: Duration = Duration::from_secs(15);

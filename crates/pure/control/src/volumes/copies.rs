@@ -9,11 +9,11 @@ use skep_model::node::Availability;
 use skep_model::task::Task;
 use skep_model::volume::Volume;
 use skep_model::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots};
-use skep_model::volume::search::{Sighting, is_folder};
+use skep_model::volume::search::{SearchOutcome, is_folder};
 use skep_store::View;
 
 use super::history::last_writer;
-use super::holders::{Holders, are_one, candidates, holders, names, sighting};
+use super::holders::{Holders, are_one, candidates, holders, names, search_outcome};
 use super::record::is_ready;
 use super::search::{Role, Sought, sought_by};
 use super::task_mounts::TaskMounts;
@@ -71,7 +71,7 @@ impl Copies {
         }
         // A node that cannot answer has the folder that the task had there.
         if let Some(last) = last.filter(|_| is_folder(subject)) {
-            let is_silent = matches!(sighting(view, last, subject), None | Some(Sighting::Unreadable));
+            let is_silent = matches!(search_outcome(view, last, subject), None | Some(SearchOutcome::Unreadable));
             if is_silent || (Some(last) == failed && found.contains_key(last)) {
                 found.insert(last.clone(), None);
             }
@@ -113,7 +113,7 @@ impl Copies {
         // A task may always return to what it had, even if that is nothing.
         let mut allowed = BTreeSet::from_iter(of_predecessor.cloned());
         if found.is_empty() {
-            let is_unreadable = |node: &&NodeId| sighting(view, node, subject) == Some(Sighting::Unreadable);
+            let is_unreadable = |node: &&NodeId| search_outcome(view, node, subject) == Some(SearchOutcome::Unreadable);
             if let Some(node) = view.nodes().filter(|node| fits(node)).map(|node| &node.id).find(is_unreadable) {
                 self.narrow(allowed, format!("{} cannot read {what}", view.node_name(node)));
             }

@@ -19,7 +19,7 @@ pub struct Drained {
 }
 
 /// Decides as the leader would, on a copy of the state in which the node is drained.
-pub fn preview_drain(view: &View, node: &NodeId) -> Vec<Drained> {
+pub fn plan_drain(view: &View, node: &NodeId) -> Vec<Drained> {
     let Some(mut spec) = view.node(node).map(|node| node.spec.clone()) else { return Vec::new() };
     spec.availability = Availability::Drain;
     let mut scratch = Store::from(view.clone());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_model::node::Availability;
 
-use super::drain::preview_drain;
+use super::drain::plan_drain;
 use super::record::{Record, Records};
 use super::uses::Uses;
 use crate::plan::Plan;
@@ -34,7 +34,7 @@ fn renew(plan: &mut Plan, Record { name, spec, status }: &mut Record) {
     };
     let retry_at = status.failure.as_ref().and_then(|failure| failure.retry_at);
     if spec.move_to.is_none() && status.moving.is_none() && retry_at.is_none_or(|at| plan.has_come(at)) {
-        let planned = preview_drain(&view, home).into_iter().find(|drained| drained.name == *name);
+        let planned = plan_drain(&view, home).into_iter().find(|drained| drained.name == *name);
         spec.move_to = planned.and_then(|drained| drained.to.ok());
         if let (None, Some(failure)) = (&spec.move_to, &mut status.failure) {
             let next = plan.now().plus(SEARCH_PERIOD);

@@ -6,7 +6,7 @@ use skep_model::node::Node;
 use skep_model::storage::data_folder;
 use skep_model::task::Mount;
 use skep_model::volume::mounts::is_within;
-use skep_model::volume::search::Sighting;
+use skep_model::volume::search::SearchOutcome;
 use skep_model::volume::{LocalVolume, Volume};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
@@ -22,10 +22,12 @@ pub(super) fn holders(view: &View, subject: &str) -> Holders {
     let own_id = view.get::<Volume>(subject).map(|volume| &volume.spec.id);
     let is_filled =
         |copy: &LocalVolume| !copy.is_empty && copy.marker.as_ref().is_none_or(|marker| Some(&marker.id) != own_id);
-    let holders = reports(view).filter_map(|(node, report)| match sighting(view, node, subject) {
-        Some(Sighting::Files(identity) | Sighting::FilesOnServer(identity)) => Some((node.clone(), Some(identity))),
-        Some(Sighting::LeftByCompose) => Some((node.clone(), None)),
-        Some(Sighting::Nothing | Sighting::Unreadable) | None => {
+    let holders = reports(view).filter_map(|(node, report)| match search_outcome(view, node, subject) {
+        Some(SearchOutcome::Files(identity) | SearchOutcome::FilesOnServer(identity)) => {
+            Some((node.clone(), Some(identity)))
+        }
+        Some(SearchOutcome::LeftByCompose) => Some((node.clone(), None)),
+        Some(SearchOutcome::Nothing | SearchOutcome::Unreadable) | None => {
             report.volumes.get(subject).is_some_and(is_filled).then(|| (node.clone(), None))
         }
     });
@@ -56,8 +58,8 @@ pub(super) fn candidates(
     others
 }
 
-pub(super) fn sighting(view: &View, node: &NodeId, subject: &str) -> Option<Sighting> {
-    report(view, node)?.found.get(subject).map(|answer| answer.sighting)
+pub(super) fn search_outcome(view: &View, node: &NodeId, subject: &str) -> Option<SearchOutcome> {
+    report(view, node)?.found.get(subject).map(|answer| answer.search_outcome)
 }
 
 /// Whether all holders have the very same files.

@@ -59,7 +59,7 @@ use skep_store::{Change, Format, View};
 pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
 pub(crate) use self::copies::Copies;
-pub use self::drain::{Drained, preview_drain};
+pub use self::drain::{Drained, plan_drain};
 pub(crate) use self::history::remember_data;
 pub(crate) use self::notes::home_notes;
 pub(crate) use self::orders::arriving_services;

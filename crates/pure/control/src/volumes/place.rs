@@ -95,8 +95,9 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     }
     let constraints = group.uses.iter().flat_map(|used| used.service.spec.task.constraints());
     let has_one = |report: &HostVolumes| unplaced.iter().any(|name| report.volumes.contains_key(name));
-    let is_replicated =
-        volumes.iter().any(|volume| pairs::asked(&uses, volume.name).after(volume.status.replication.wish).is_some());
+    let is_replicated = volumes
+        .iter()
+        .any(|volume| pairs::asked(&uses, volume.name).after(volume.status.replication.requested).is_some());
     let is_preferred = |node: &NodeId, report: &HostVolumes| {
         if is_replicated { unfit_for_copies(view, node).is_none() } else { has_one(report) }
     };

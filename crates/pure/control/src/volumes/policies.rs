@@ -17,7 +17,7 @@ use super::uses::{Group, Uses};
 use crate::plan::Plan;
 
 /// The labels about a group's standby. The strictest of each counts.
-pub(super) struct StandbyWish {
+pub(super) struct StandbyRequest {
     pub(super) every: Duration,
     pub(super) max_pause: Duration,
     pub(super) promote_within: Option<Duration>,
@@ -110,10 +110,10 @@ pub(super) fn commands(view: &View, uses: &Uses, name: &str) -> BTreeMap<Service
 }
 
 /// Returns `None` if no volume of the group asks for a standby.
-pub(super) fn for_standby(view: &View, uses: &Uses, group: &Group<'_>) -> Option<StandbyWish> {
+pub(super) fn for_standby(view: &View, uses: &Uses, group: &Group<'_>) -> Option<StandbyRequest> {
     let policies = Vec::from_iter(group.names.iter().filter_map(|name| protection(view, uses, name)));
     let pauses = group.names.iter().filter_map(|name| labels(uses, name)?.max_pause);
-    Some(StandbyWish {
+    Some(StandbyRequest {
         every: policies.iter().filter_map(|policy| policy.standby).min()?,
         max_pause: pauses.min().unwrap_or(DEFAULT_MAX_PAUSE),
         promote_within: policies.iter().filter_map(|policy| policy.promote_within).min(),

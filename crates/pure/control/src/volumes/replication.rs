@@ -64,10 +64,10 @@ fn follow_labels(uses: &Uses, volume: &mut Record) {
         replication.end();
     }
     // A volume that a user has removed begins anew.
-    let earlier = if status.home == Home::Unused { None } else { replication.wish };
-    let wish = pairs::asked(uses, &volume.name).after(earlier);
-    if wish != replication.wish {
-        (replication.wish, replication.failure) = (wish, None);
+    let earlier = if status.home == Home::Unused { None } else { replication.requested };
+    let requested = pairs::asked(uses, &volume.name).after(earlier);
+    if requested != replication.requested {
+        (replication.requested, replication.failure) = (requested, None);
     }
 }
 
@@ -77,8 +77,8 @@ fn problem(view: &View, records: &Records, group: &Group<'_>, volume: &Record) -
     if let Some(failure) = &replication.failure {
         return Some(format!("its conversion has failed, and is tried again: {}", failure.reason));
     }
-    let wish = replication.wish?;
-    let Some(pair) = &replication.pair else { return conversion::obstacle(view, volume, wish) };
+    let requested = replication.requested?;
+    let Some(pair) = &replication.pair else { return conversion::obstacle(view, volume, requested) };
     let Some(second) = pair.second_node() else { return seconds::reason_for_none(view, records, group, pair) };
     let of_hosts = pair
         .sides()
@@ -87,7 +87,7 @@ fn problem(view: &View, records: &Records, group: &Group<'_>, volume: &Record) -
         return Some(reason);
     }
     let mut members = group.names.iter().filter_map(|name| records.get(name));
-    let reason = if let Some(single) = members.find(|member| member.status.replication.wish.is_none()) {
+    let reason = if let Some(single) = members.find(|member| member.status.replication.requested.is_none()) {
         match single.tie_to_host() {
             Some(_) => "they also use a folder of the host; put that data into a volume".to_owned(),
             None => format!("they also use the volume {}; give it the label {COPIES_LABEL}=2", single.name),

@@ -12,7 +12,7 @@ use skep_model::Timestamp;
 use skep_model::node::{Node, NodeState};
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::mounts::{self, is_within};
-use skep_model::volume::search::{Searches, Sighting, answer, is_folder};
+use skep_model::volume::search::{SearchOutcome, Searches, answer, is_folder};
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_store::{Change, Format, View};
 
@@ -161,7 +161,10 @@ pub(crate) fn awaits_answers(task: &Task) -> bool {
 /// Answers for a rehearsal, which cannot ask: the reports are up to date, and all nodes share each folder.
 pub(crate) fn assumed_answers(view: &View) -> Vec<Change> {
     let found =
-        answer(&questions(view), |subject| if is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing });
+        answer(
+            &questions(view),
+            |subject| if is_folder(subject) { SearchOutcome::Files(0) } else { SearchOutcome::Nothing },
+        );
     let behind = asked_nodes(view).filter(|(_, report)| report.map_or(!found.is_empty(), |it| it.found != found));
     let answered = behind
         .map(|(node, report)| (node, HostVolumes { found: found.clone(), ..report.cloned().unwrap_or_default() }));

@@ -13,7 +13,7 @@ use skep_store::View;
 
 use super::folders::Folders;
 use super::markers::twins;
-use super::policies::{self, StandbyWish};
+use super::policies::{self, StandbyRequest};
 use super::record::{Record, Records, is_ready, report};
 use super::uses::{Group, Uses, can_keep, volumes_of};
 use crate::fit::Destinations;
@@ -58,12 +58,12 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
                         volume.status.lacks_standby = Some("its services also use a folder of the host".to_owned());
                     }
                 }
-                Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
-                    provide(plan, &group, &wish, &mut volumes, &mut destinations);
+                Some(requested) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
+                    provide(plan, &group, &requested, &mut volumes, &mut destinations);
                 }
                 // The second copy has the writes that a standby lacks.
                 Some(_) if volumes.iter().any(|volume| volume.status.replication.pair.is_some()) => {}
-                Some(wish) => fail_over(plan, &group, &wish, &mut volumes),
+                Some(requested) => fail_over(plan, &group, &requested, &mut volumes),
             }
             records.replace(volumes);
         });
@@ -101,7 +101,7 @@ fn resting_home(volumes: &[Record]) -> Option<&NodeId> {
 fn provide(
     plan: &mut Plan,
     group: &Group<'_>,
-    wish: &StandbyWish,
+    requested: &StandbyRequest,
     volumes: &mut [Record],
     destinations: &mut Destinations<'_>,
 ) {
@@ -135,7 +135,7 @@ fn provide(
             Some(standby) => (standby.epoch, standby.since),
             None => (volume.status.next_epoch(), now),
         };
-        let (group, every, max_pause) = (names.clone(), wish.every, wish.max_pause);
+        let (group, every, max_pause) = (names.clone(), requested.every, requested.max_pause);
         volume.status.standby = Some(Standby { node, epoch, group, every, max_pause, since });
     }
 }
@@ -169,10 +169,10 @@ pub(super) fn ranked(
 
 /// Promotes the standby if a label allows it, the home's tasks have surely stopped, and the copy lacks no more of
 /// their writes than the label says.
-fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &mut [Record]) {
+fn fail_over(plan: &mut Plan, group: &Group<'_>, requested: &StandbyRequest, volumes: &mut [Record]) {
     let (view, now) = (plan.view().clone(), plan.now());
     let is_wanted = group.uses.iter().any(|used| used.slot.is_some());
-    let Some(greatest_loss) = wish.promote_within.filter(|_| is_wanted) else { return };
+    let Some(greatest_loss) = requested.promote_within.filter(|_| is_wanted) else { return };
     let Some(home) = resting_home(volumes).filter(|home| view.is_node_lost(home)).and_then(|home| view.node(home))
     else {
         return;

@@ -39,7 +39,7 @@ pub(super) fn all_successors(view: &View) -> Vec<Task> {
         let volumes = Vec::from_iter(group.names.iter().filter_map(|name| view.get::<Volume>(name)));
         let homes = Vec::from_iter(volumes.iter().filter_map(|volume| view.node(volume.status.home.node()?)));
         volumes.iter().any(|volume| volume.spec.move_to.is_some() || volume.status.moving.is_some())
-            || volumes.iter().any(|volume| volume.status.replication.wish.is_some())
+            || volumes.iter().any(|volume| volume.status.replication.requested.is_some())
             || homes.iter().any(|home| home.id != homes[0].id || !can_keep(group)(home))
             || policies::for_standby(view, &uses, group).is_some()
     };

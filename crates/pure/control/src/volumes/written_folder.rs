@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::mounts::REPLICAS_LABEL;
-use skep_model::volume::search::Sighting;
+use skep_model::volume::search::SearchOutcome;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
-use super::holders::{Holders, are_one, names, sighting};
+use super::holders::{Holders, are_one, names, search_outcome};
 
 /// The node on which a service last wrote to a folder.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ impl<'a> WrittenFolder<'a> {
             // Without the writer's answer, only the others can show that the folder comes from a server.
             None => {
                 let has_it_too = |(other, found): (&NodeId, &Option<u64>)| other != node && *found == identity;
-                matches!(sighting(view, node, path), Some(Sighting::FilesOnServer(_)))
+                matches!(search_outcome(view, node, path), Some(SearchOutcome::FilesOnServer(_)))
                     || (identity.is_some() && holders.iter().any(has_it_too))
             }
         };

@@ -100,11 +100,11 @@ fn only_an_admin_publishes_a_port_or_lists_a_foreign_backend() {
     cluster.apply(&service("web", "ports: [{port: 80}]")).unwrap();
     let endpoints =
         "{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 192.0.2.9}]}]}";
-    for wish in [&service("web", "type: NodePort, ports: [{port: 80}]"), endpoints] {
+    for requested in [&service("web", "type: NodePort, ports: [{port: 80}]"), endpoints] {
         cluster.act_as("operator:default");
-        assert_eq!(cluster.apply(wish).unwrap_err().code(), 403);
+        assert_eq!(cluster.apply(requested).unwrap_err().code(), 403);
         cluster.act_as("admin");
-        cluster.apply(wish).unwrap();
+        cluster.apply(requested).unwrap();
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn labels(write: &mut Write<'_>, claim: &Value) -> Result<Labels, Sta
     };
     if labels.is_empty() {
         let volume = write.view.get::<Volume>(&volume_of(claim));
-        let is_converted = volume.is_some_and(|volume| volume.status.replication.wish.is_some());
+        let is_converted = volume.is_some_and(|volume| volume.status.replication.requested.is_some());
         if is_converted {
             write
                 .warn(format!("the size of the claim {} follows its workload's annotation {SIZE_LABEL}", claim.name()));

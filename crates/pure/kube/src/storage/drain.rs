@@ -1,6 +1,6 @@
 //! Handles `kubectl drain` for a pod with data on the drained node: the eviction starts a move of the pod's volumes.
 
-use skep_control::volumes::preview_drain;
+use skep_control::volumes::plan_drain;
 use skep_model::NodeId;
 use skep_model::node::Availability;
 use skep_model::pod_identity::PodNaming;
@@ -18,7 +18,7 @@ pub(crate) fn leaves_with_its_data(write: &mut Write<'_>, task: &Task) -> bool {
     if is_moving(view, task) {
         return true;
     }
-    let planned = preview_drain(view, node).into_iter().find(|drained| drained.name == volume.name);
+    let planned = plan_drain(view, node).into_iter().find(|drained| drained.name == volume.name);
     match planned.map(|drained| drained.to) {
         Some(Ok(to)) => {
             let spec = Volume { move_to: Some(to), ..volume.spec.clone() };

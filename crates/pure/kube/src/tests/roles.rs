@@ -42,9 +42,10 @@ fn binding(kind: &str, role: &str) -> String {
     binding.to_string()
 }
 
-/// `wish` is `VERB RESOURCE[.GROUP][/SUBRESOURCE] [NAMESPACE [NAME]]`.
-fn may(cluster: &Cluster, wish: &str) -> bool {
-    let [verb, path, namespace, name] = [0, 1, 2, 3].map(|index| wish.split(' ').nth(index).unwrap_or("").to_owned());
+/// `permission` is `VERB RESOURCE[.GROUP][/SUBRESOURCE] [NAMESPACE [NAME]]`.
+fn may(cluster: &Cluster, permission: &str) -> bool {
+    let [verb, path, namespace, name] =
+        [0, 1, 2, 3].map(|index| permission.split(' ').nth(index).unwrap_or("").to_owned());
     let (resource, subresource) = path.split_once('/').unwrap_or((&path, ""));
     let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
     let action = Action {
@@ -62,10 +63,10 @@ fn may(cluster: &Cluster, wish: &str) -> bool {
 fn a_viewer_reads_no_secret_and_opens_no_shell() {
     let mut cluster = Cluster::new();
     cluster.act_as("read-only");
-    for wish in ["list pods", "get pods/log shop web", "watch nodes"] {
-        assert!(may(&cluster, wish), "{wish}");
+    for permission in ["list pods", "get pods/log shop web", "watch nodes"] {
+        assert!(may(&cluster, permission), "{permission}");
     }
-    for wish in [
+    for permission in [
         "get secrets shop key",
         "watch secrets",
         "get pods/exec shop web",
@@ -75,7 +76,7 @@ fn a_viewer_reads_no_secret_and_opens_no_shell() {
         "create pods shop",
         "get secrets/status shop key",
     ] {
-        assert!(!may(&cluster, wish), "{wish}");
+        assert!(!may(&cluster, permission), "{permission}");
     }
 }
 
@@ -101,7 +102,7 @@ fn neither_an_operator_nor_its_account_adds_a_privilege() {
         json!({"securityContext": {"seccompProfile": {"type": "Unconfined"}}}),
         json!({"ports": [{"containerPort": 80, "hostPort": 8080}]}),
     ];
-    let mut wishes = Vec::from(of_containers.map(|container| deployment("shop", "web", container)));
+    let mut requests = Vec::from(of_containers.map(|container| deployment("shop", "web", container)));
     let privileged_step = json!([{"name": "first", "image": "busybox", "securityContext": {"privileged": true}}]);
     for (key, value) in [
         ("hostNetwork", json!(true)),
@@ -111,23 +112,24 @@ fn neither_an_operator_nor_its_account_adds_a_privilege() {
         ("volumes", json!([{"name": "data", "hostPath": {"path": "/"}}])),
         ("volumes", json!([{"name": "data", "nfs": {"server": "192.0.2.9", "path": "/"}}])),
     ] {
-        let mut wish = deployment("shop", "web", json!({"volumeMounts": [{"name": "data", "mountPath": "/data"}]}));
-        wish["spec"]["template"]["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
-        wish["spec"]["template"]["spec"][key] = value;
-        wishes.push(wish);
+        let mut permission =
+            deployment("shop", "web", json!({"volumeMounts": [{"name": "data", "mountPath": "/data"}]}));
+        permission["spec"]["template"]["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
+        permission["spec"]["template"]["spec"][key] = value;
+        requests.push(permission);
     }
-    for wish in wishes.iter().map(Value::to_string) {
+    for permission in requests.iter().map(Value::to_string) {
         let mut cluster = as_operator_of_shop();
         cluster.apply(&binding("ClusterRole", "admin")).unwrap();
         for user in [cluster.user.clone(), robot()] {
             cluster.user = user;
-            let refusal = cluster.apply(&wish).expect_err(&wish);
+            let refusal = cluster.apply(&permission).expect_err(&permission);
             assert!(refusal.code() == 403 && refusal.message().contains("admin"), "{refusal}");
         }
         cluster.act_as("admin");
-        cluster.apply(&wish).unwrap();
+        cluster.apply(&permission).unwrap();
         cluster.act_as("operator:shop");
-        cluster.patch("deployments/scale", "shop", "web", json!({"spec": {"replicas": 2}})).expect(&wish);
+        cluster.patch("deployments/scale", "shop", "web", json!({"spec": {"replicas": 2}})).expect(&permission);
     }
 }
 
@@ -142,22 +144,22 @@ fn an_account_may_do_only_what_its_role_says() {
     cluster.apply(&binding("Role", "own")).unwrap();
     cluster.user = robot();
     assert!(may(&cluster, "get secrets shop key"));
-    for wish in [
+    for permission in [
         "get secrets shop other",
         "get secrets default key",
         "list secrets shop",
         "delete secrets shop key",
         "list pods shop",
     ] {
-        assert!(!may(&cluster, wish), "{wish}");
+        assert!(!may(&cluster, permission), "{permission}");
     }
 }
 
 #[test]
 fn nobody_grants_more_than_they_have() {
     let mut cluster = as_operator_of_shop();
-    for wish in [binding("ClusterRole", "cluster-admin"), binding("ClusterRole", "not-yet")] {
-        assert_eq!(cluster.apply(&wish).unwrap_err().code(), 403);
+    for permission in [binding("ClusterRole", "cluster-admin"), binding("ClusterRole", "not-yet")] {
+        assert_eq!(cluster.apply(&permission).unwrap_err().code(), 403);
     }
     cluster
         .apply(&role(
@@ -166,10 +168,10 @@ fn nobody_grants_more_than_they_have() {
         .unwrap();
     cluster.apply(&binding("Role", "own")).unwrap();
     cluster.user = robot();
-    for wish in
+    for permission in
         [role(&json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]})), binding("ClusterRole", "view")]
     {
-        assert!(cluster.apply(&wish).unwrap_err().message().contains("not currently held"));
+        assert!(cluster.apply(&permission).unwrap_err().message().contains("not currently held"));
     }
 }
 
@@ -244,8 +246,9 @@ fn an_operator_writes_the_kinds_of_an_application_but_not_its_limits() {
             "{kind}"
         );
     }
-    for wish in ["update resourcequotas shop", "delete limitranges shop", "create clusterissuers.cert-manager.io"] {
-        assert!(!may(&cluster, wish), "{wish}");
+    for permission in ["update resourcequotas shop", "delete limitranges shop", "create clusterissuers.cert-manager.io"]
+    {
+        assert!(!may(&cluster, permission), "{permission}");
     }
 }
 
@@ -289,13 +292,13 @@ fn a_writer_of_roles_gains_nothing_by_labels_selectors_or_urls() {
     bind_everywhere(&mut cluster, "writer");
     cluster.user = robot();
     cluster.apply(&cluster_role("writer", "team: a", writes_roles)).unwrap();
-    for wish in [
+    for permission in [
         cluster_role("secrets", TO_VIEW, READS_SECRETS),
         cluster_role("new", TO_VIEW, READS_SECRETS),
         cluster_role("new", "", TAKES_PARTS),
         cluster_role("new", "", READS_METRICS),
     ] {
-        assert_eq!(cluster.apply(&wish).expect_err(&wish).code(), 403);
+        assert_eq!(cluster.apply(&permission).expect_err(&permission).code(), 403);
     }
 }
 

@@ -6,7 +6,7 @@ use skep_model::ServiceId;
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::task::{Mount, MountKind};
-use skep_model::volume::replication::{CopiesWish, DrbdSupport};
+use skep_model::volume::replication::{CopiesRequest, DrbdSupport};
 use skep_model::volume::{Arrival, ArrivalState, Home, HostVolumes, LocalVolume, Origin, Volume, VolumeStatus};
 use skep_store::Change;
 
@@ -402,8 +402,8 @@ fn a_class_with_copies_replicates_its_claims_which_grow_and_never_shrink() {
         assert_eq!(cluster.apply(&class.replace("copies: '2'", "copies: '1'")).unwrap_err().code(), 422);
         cluster.apply(class).unwrap();
         start(&mut cluster, &set(1, &format!("storageClassName: {name}"), ""));
-        let wish = |cluster: &Cluster| record(cluster, "data-db-0").replication.wish;
-        assert_eq!(wish(&cluster), Some(CopiesWish { bytes: Some(1 << 30), needs_both }));
+        let requested = |cluster: &Cluster| record(cluster, "data-db-0").replication.requested;
+        assert_eq!(requested(&cluster), Some(CopiesRequest { bytes: Some(1 << 30), needs_both }));
 
         cluster.delete("storageclasses", "", "both").unwrap();
         let refusals = ["3Gi", "2Gi", "2Ti"].map(|size| {
@@ -412,7 +412,7 @@ fn a_class_with_copies_replicates_its_claims_which_grow_and_never_shrink() {
         });
         assert_eq!(refusals, [None, Some(422), Some(422)]);
         cluster.settle();
-        assert_eq!(wish(&cluster), Some(CopiesWish { bytes: Some(3 << 30), needs_both }));
+        assert_eq!(requested(&cluster), Some(CopiesRequest { bytes: Some(3 << 30), needs_both }));
 
         let mut mixed = set(0, "storageClassName: skep-replicated", "");
         mixed["metadata"]["name"] = "mixed".into();

@@ -56,8 +56,10 @@ pub fn check(spec: &ServiceSpec, labels: &Labels) -> Result<(), Invalid> {
         }
     }
     for key in [canary::LABEL, placement::REBALANCE_LABEL].into_iter().filter(|key| labels.contains_key(*key)) {
-        if let Some(hindrance) = overlap::hindrance(spec).filter(|hindrance| hindrance.holds_across_nodes()) {
-            let reason = hindrance.phrase();
+        if let Some(overlap_obstacle) =
+            overlap::overlap_obstacle(spec).filter(|overlap_obstacle| overlap_obstacle.holds_across_nodes())
+        {
+            let reason = overlap_obstacle.phrase();
             return refuse(key, &format!("it starts a task beside the one that it replaces, but the service {reason}"));
         }
     }

@@ -63,8 +63,8 @@ fn carry_constraints(spec: &mut ServiceSpec, present: &ServiceSpec) {
 /// Pairs each port with an earlier one: first those with the same two numbers, then those with one of them. So a port
 /// that gets another number stays as private as it was, and a port that is added is open to all.
 fn carry_addresses(ports: &mut [PortConfig], earlier: &[PortConfig]) {
-    type Likeness = fn(&PortConfig, &PortConfig) -> bool;
-    let likenesses: [Likeness; 3] = [
+    type PortMatch = fn(&PortConfig, &PortConfig) -> bool;
+    let likenesses: [PortMatch; 3] = [
         |new, old| new.published_port == old.published_port && new.target_port == old.target_port,
         |new, old| new.published_port == old.published_port && new.published_port != 0,
         |new, old| new.target_port == old.target_port,

@@ -19,7 +19,8 @@ pub const MAX_ADDRESS_BYTES: usize = 2048;
 /// The spec of a followed stack. The resource has the stack's name, and is owned by the stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GitSource {
-    pub wish: GitWish,
+    #[serde(rename = "wish")]
+    pub requested: GitDeployRequest,
     /// Time between two looks at the branch.
     pub interval: Duration,
     pub identity: GitIdentity,
@@ -30,7 +31,8 @@ pub struct GitSource {
 /// Everything that a deploy from git needs, whether it happens once or for each commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GitWish {
+#[serde(rename = "GitWish")]
+pub struct GitDeployRequest {
     pub address: GitAddress,
     /// `USER:PASSWORD` or a token for HTTP, or a private key and lines of `known_hosts` for SSH.
     pub credentials: SecretBytes,

@@ -30,7 +30,7 @@ pub struct Tree {
 
 /// A tree as a deploy asks for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TreeWish {
+pub struct TreeRequest {
     pub tree: Tree,
     /// The tree as earlier deploys saw it.
     pub earlier: Option<Tree>,

@@ -29,7 +29,7 @@ pub struct KnownHomes {
 
 /// A container that asks to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entrant {
+pub enum StartingContainer {
     Plain(PlainWriter),
     /// `written` is as in [`PlainWriter`].
     Task {
@@ -139,14 +139,14 @@ impl KnownHomes {
 
 impl Occupants {
     /// Checks that a container would not be a second writer. A service keeps its data also between two of its tasks.
-    pub fn check(&self, homes: &KnownHomes, entrant: &Entrant) -> Result<(), String> {
-        let refusal = match entrant {
-            Entrant::Plain(plain) => {
+    pub fn check(&self, homes: &KnownHomes, starting_container: &StartingContainer) -> Result<(), String> {
+        let refusal = match starting_container {
+            StartingContainer::Plain(plain) => {
                 let wanted = homes.writers_here().map(|(data, _, task)| (data, task));
                 let running = self.tasks.values().flatten().map(|(data, task)| (data.as_str(), task));
                 wanted.chain(running).find_map(|(data, task)| plain.clash(data, task)).map(|clash| clash.refusal())
             }
-            Entrant::Task { service, written } => {
+            StartingContainer::Task { service, written } => {
                 homes.of_task(service, written).into_iter().find_map(|(data, note, task)| {
                     let clash = self.plain().find_map(|plain| plain.clash(data, task))?;
                     Some(clash.reason_to_wait(&note.host))
@@ -157,14 +157,14 @@ impl Occupants {
     }
 
     /// Records that a container runs. Returns true if [`Self::plain`] has changed.
-    pub fn enter(&mut self, homes: &KnownHomes, id: &str, entrant: Entrant) -> bool {
-        match entrant {
-            Entrant::Plain(plain) if plain.written.is_empty() => false,
-            Entrant::Plain(plain) => {
+    pub fn enter(&mut self, homes: &KnownHomes, id: &str, starting_container: StartingContainer) -> bool {
+        match starting_container {
+            StartingContainer::Plain(plain) if plain.written.is_empty() => false,
+            StartingContainer::Plain(plain) => {
                 self.plain.insert(id.to_owned(), plain);
                 true
             }
-            Entrant::Task { service, written } => {
+            StartingContainer::Task { service, written } => {
                 let held = homes.of_task(&service, &written).into_iter();
                 self.tasks.insert(id.to_owned(), held.map(|(data, _, task)| (data.to_owned(), task.clone())).collect());
                 false
@@ -221,8 +221,8 @@ mod tests {
     fn the_second_writer_is_refused_in_either_order_until_the_first_has_stopped() {
         for source in ["data", "/srv/db"] {
             let (homes, mut occupants) = (homes("n1"), Occupants::default());
-            let plain = Entrant::Plain(of_compose(source));
-            let task = Entrant::Task { service: "db".into(), written: [source.to_owned()].into() };
+            let plain = StartingContainer::Plain(of_compose(source));
+            let task = StartingContainer::Task { service: "db".into(), written: [source.to_owned()].into() };
             occupants.enter(&homes, "plain", plain.clone());
             assert!(occupants.check(&homes, &task).unwrap_err().contains("docker stop old-db-1"));
             occupants.leave("plain");

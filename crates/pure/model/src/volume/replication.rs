@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::labels::CopiesWish;
+pub use self::labels::CopiesRequest;
 pub use self::order::{CopyOrder, CopyRole, LinkOrder, ReplicationOrder};
 pub use self::report::{BlockCopy, CopyContent, CopyNote, DiskState, DrbdDevice, DrbdSupport, PeerLink};
 use crate::secret::SecretBytes;
@@ -29,7 +29,8 @@ const MOST_SUPERSEDED: usize = 32;
 #[serde(default)]
 pub struct Replication {
     /// The last labels that asked for two copies. They count until a label asks for one.
-    pub wish: Option<CopiesWish>,
+    #[serde(rename = "wish")]
+    pub requested: Option<CopiesRequest>,
     /// Epoch of the present orders. Each phase has a new one, and only reports with it count as answers.
     pub epoch: u64,
     /// Present while the data is on a block device, and not in a folder.
@@ -140,7 +141,7 @@ impl Replication {
             self.supersede(pair.replaced.into_iter().chain(pair.second).map(|side| side.key));
         }
         let superseded = std::mem::take(&mut self.superseded);
-        *self = Self { wish: self.wish, epoch: self.epoch, superseded, ..Self::default() };
+        *self = Self { requested: self.requested, epoch: self.epoch, superseded, ..Self::default() };
     }
 
     pub fn supersede(&mut self, keys: impl IntoIterator<Item = String>) {
@@ -154,7 +155,8 @@ impl Replication {
 
     /// Whether a label forbids writes to a single copy, and the second is not in sync.
     pub fn awaits_second_copy(&self) -> bool {
-        self.wish.is_some_and(|wish| wish.needs_both) && !self.pair.as_ref().is_some_and(|pair| pair.phase.has_both())
+        self.requested.is_some_and(|requested| requested.needs_both)
+            && !self.pair.as_ref().is_some_and(|pair| pair.phase.has_both())
     }
 }
 

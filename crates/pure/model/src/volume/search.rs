@@ -15,12 +15,14 @@ pub type Searches = BTreeMap<String, Timestamp>;
 pub struct SearchAnswer {
     /// The time in the question.
     pub asked: Timestamp,
-    pub sighting: Sighting,
+    #[serde(rename = "sighting")]
+    pub search_outcome: SearchOutcome,
 }
 
 /// The result of a look beyond the host's named volumes, which its report lists anyway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Sighting {
+#[serde(rename = "Sighting")]
+pub enum SearchOutcome {
     Nothing,
     /// The path has files. Hosts that share the folder report the same number.
     Files(u64),
@@ -37,9 +39,9 @@ pub fn is_folder(subject: &str) -> bool {
 }
 
 /// Returns the answers of a host that sees this at each subject.
-pub fn answer(searches: &Searches, look: impl Fn(&str) -> Sighting) -> BTreeMap<String, SearchAnswer> {
+pub fn answer(searches: &Searches, look: impl Fn(&str) -> SearchOutcome) -> BTreeMap<String, SearchAnswer> {
     searches
         .iter()
-        .map(|(subject, asked)| (subject.clone(), SearchAnswer { asked: *asked, sighting: look(subject) }))
+        .map(|(subject, asked)| (subject.clone(), SearchAnswer { asked: *asked, search_outcome: look(subject) }))
         .collect()
 }

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_control::volumes::preview_drain;
+use skep_control::volumes::plan_drain;
 use skep_model::node::Node;
 use skep_model::overview::VolumeRow;
 use skep_model::task::{Task, TaskState};
@@ -111,7 +111,7 @@ fn given_up(view: &View, node: &Node, tasks: &[&Task]) -> Option<Remainder> {
 }
 
 fn remaining_volumes(view: &View, node: &Node, now: Timestamp) -> Vec<Remainder> {
-    let targets = BTreeMap::from_iter(preview_drain(view, &node.id).into_iter().map(|volume| (volume.name, volume.to)));
+    let targets = BTreeMap::from_iter(plan_drain(view, &node.id).into_iter().map(|volume| (volume.name, volume.to)));
     let rows = volumes::rows(view, now);
     let here = rows.iter().filter(|row| row.home_id == node.id.as_str() && !volumes::is_forgotten(row));
     here.map(|row| of_volume(view, node, row, targets.get(&row.name))).collect()

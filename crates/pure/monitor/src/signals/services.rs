@@ -24,7 +24,7 @@ use super::table::{
     ERRORS, EXITED, FROZEN, LOG_ERRORS, LONG_RUN, MEMORY_KILLS, RESTARTS, SLOW, TASK_BUSY, TASK_LIMIT, THROTTLED,
     UNKNOWN_NAME,
 };
-use crate::saturation::{LOGS_READ, LOOKUP_PAUSE, VainLookups, log_series};
+use crate::saturation::{FailedLookups, LOGS_READ, LOOKUP_PAUSE, log_series};
 use crate::{RouteTraffic, series_of};
 
 const FAILED_REQUESTS: Rule = Rule { floor: 0.02, needed_past: 0.0, is_never_usual: true };
@@ -219,7 +219,7 @@ fn page_time(round: &mut Round<'_>, page_times: &PageTimes, service: &Service, t
     }
 }
 
-fn unknown_name(round: &mut Round<'_>, service: &Service, task: &Task, lookups: &VainLookups) {
+fn unknown_name(round: &mut Round<'_>, service: &Service, task: &Task, lookups: &FailedLookups) {
     let (view, (first, last)) = (round.view, lookups.during);
     let wanted = format!("{:.63}", plain(&lookups.seen.last));
     let stack = service.spec.labels.get(skep_model::STACK_LABEL).map_or("", String::as_str);

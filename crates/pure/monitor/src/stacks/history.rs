@@ -72,7 +72,7 @@ pub fn diff(view: &View, name: &str, from: Option<u64>, to: Option<u64>) -> Resu
         Some(from) => &revision(view, name, from).ok_or(from)?.spec.content,
         None => &nothing,
     };
-    let mut services = skep_control::preview::compare(view, old, new);
+    let mut services = skep_control::deploy_plan::compare(view, old, new);
     services.retain(|service| service.action != PlannedAction::Keep);
     Ok((from.unwrap_or_default(), to, services))
 }

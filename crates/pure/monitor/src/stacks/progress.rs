@@ -193,8 +193,8 @@ fn finishing(view: &View, service: &Service) -> Option<String> {
 fn awaited_old_task(view: &View, service: &Service, now: Timestamp) -> Option<String> {
     let old = stopping_tasks(view, service).find(|task| now.since(task.meta.updated_at) >= SLOW_START)?;
     view.tasks_of_service(&service.id).find(|task| task.is_live() && task.replaces.as_ref() == Some(&old.id))?;
-    let reason = match skep_model::overlap::hindrance(&service.spec) {
-        Some(hindrance) => format!("the service {}", hindrance.phrase()),
+    let reason = match skep_model::overlap::overlap_obstacle(&service.spec) {
+        Some(overlap_obstacle) => format!("the service {}", overlap_obstacle.phrase()),
         None => "the order of its updates is stop-first".to_owned(),
     };
     Some(format!(

@@ -5,7 +5,7 @@ use skep_model::access::{Role, Token};
 use skep_model::cluster::Cluster;
 use skep_model::resource::Resource;
 use skep_model::service::{Mode, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::stack::git::{GitIdentity, GitStatus, GitWish};
+use skep_model::stack::git::{GitDeployRequest, GitIdentity, GitStatus};
 use skep_model::stack::{Condition, Ended, Failure, Origin, Outcome, Phase, Rollout, StackService, StackStatus};
 use skep_model::{ClusterId, STACK_LABEL, ServiceId};
 use skep_store::{Batch, Change, Store};
@@ -137,7 +137,7 @@ fn a_refused_commit_is_a_warning_and_an_alert() {
     let mut swarm = Swarm::with(&["db", "web"]);
     swarm.want(1, "hunter2", Some(Outcome::Deployed));
     let source = GitSource {
-        wish: GitWish::default(),
+        requested: GitDeployRequest::default(),
         interval: Default::default(),
         identity: GitIdentity::Owner,
         webhook_secret: Default::default(),

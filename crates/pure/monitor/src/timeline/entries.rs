@@ -92,7 +92,7 @@ pub fn of_docker_event(
         ("automation", _) => Some(made(EntryKind::Automation, &text)),
         ("service", Some(Object::Service(Some(old), Some(new)))) if old.spec != new.spec => {
             let fields = Vec::from_iter(
-                skep_control::preview::fields::changes(view, &old.spec, &new.spec)
+                skep_control::deploy_plan::fields::changes(view, &old.spec, &new.spec)
                     .into_iter()
                     .map(|change| change.field),
             );

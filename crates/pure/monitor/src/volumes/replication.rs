@@ -24,7 +24,7 @@ type State = (ReplicationState, bool, String);
 pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> Option<ReplicationRow> {
     let replication = &volume.status.replication;
     let pair = replication.pair.as_deref();
-    if replication.wish.is_none() && pair.is_none() {
+    if replication.requested.is_none() && pair.is_none() {
         return None;
     }
     let mut row = pair.map(|pair| facts(view, pair, now)).unwrap_or_default();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_compose::{Tracking, path};
 use skep_model::seed::names;
 use skep_model::shipped::{Entry, FileTree, ancestors, join};
-use skep_model::stack::tree::{Tree, TreeWish};
+use skep_model::stack::tree::{Tree, TreeRequest};
 
 use super::data::Data;
 use super::paths::InVolume;
@@ -17,7 +17,7 @@ use crate::input::Input;
 const MAX_GIT_PATHS: usize = 500;
 
 pub(super) struct TreeDraft {
-    pub(super) wish: TreeWish,
+    pub(super) requested: TreeRequest,
     /// The state in git of each shipped file.
     tracking: BTreeMap<String, Option<Tracking>>,
 }
@@ -33,19 +33,19 @@ impl TreeDraft {
             data: parts(&data.all),
             ..Tree::default()
         };
-        let wish = TreeWish {
+        let requested = TreeRequest {
             tree,
             earlier: history.tree(&place.volume).cloned(),
             declared_files: parts(&data.declared_files),
             importable: parts(&data.withheld),
-            ..TreeWish::default()
+            ..TreeRequest::default()
         };
-        Self { wish, tracking: BTreeMap::new() }
+        Self { requested, tracking: BTreeMap::new() }
     }
 
     /// Adds the files that were read from the path `real`.
     pub(super) fn add(&mut self, input: &Input<'_>, part: &str, real: &str, files: &FileTree) {
-        self.wish.seed.add(part, files);
+        self.requested.seed.add(part, files);
         for (relative, entry) in files.entries() {
             if !matches!(entry, Entry::Folder { .. }) && !names::is_placeholder(relative) {
                 let tracking = input.reader.real_tracking(&input.project.directory, &path::join(real, relative));
@@ -54,20 +54,20 @@ impl TreeDraft {
         }
     }
 
-    pub(super) fn finish(mut self) -> TreeWish {
+    pub(super) fn finish(mut self) -> TreeRequest {
         if !self.tracking.is_empty() && self.tracking.values().all(Option::is_some) {
-            self.wish.tree.untracked = self.outermost(&|tracking| tracking != Some(Tracking::Tracked));
+            self.requested.tree.untracked = self.outermost(&|tracking| tracking != Some(Tracking::Tracked));
             let ignored = self.outermost(&|tracking| tracking == Some(Tracking::Ignored));
-            self.wish.tree.ignored = ignored.unwrap_or_default();
+            self.requested.tree.ignored = ignored.unwrap_or_default();
         }
         // The volume keeps the ignored files that this clone lacks, for longer than revisions are kept.
-        let TreeWish { tree, earlier, seed, .. } = &mut self.wish;
+        let TreeRequest { tree, earlier, seed, .. } = &mut self.requested;
         let absent = earlier.iter().flat_map(|earlier| &earlier.ignored).filter(|path| !seed.has_file_in(path));
         for path in absent.take(MAX_GIT_PATHS) {
             tree.ignored.insert(path.clone());
             tree.untracked.iter_mut().for_each(|untracked| _ = untracked.insert(path.clone()));
         }
-        self.wish
+        self.requested
     }
 
     /// Returns the outermost paths in which every file matches, unless they are too many.

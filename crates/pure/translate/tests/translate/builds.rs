@@ -1,6 +1,6 @@
 //! Tests of translating images: builds, their order, and pull policies.
 
-use skep_model::stack::wish::{Built, Pull};
+use skep_model::stack::request::{Built, Pull};
 use skep_translate::Context;
 
 use super::*;
@@ -38,7 +38,7 @@ fn the_secrets_of_a_build_stay_on_the_client() {
     let compose = "services: { web: { build: { secrets: [{ source: npm, target: token }] } } }\nsecrets: { npm: { file: npmrc } }";
     let (bundle, translation) = run(&folder(compose, &[("npmrc", "hunter2")]), &request()).unwrap();
     assert_eq!(translation.builds[0].secrets["token"].0, b"hunter2");
-    assert!(!serde_json::to_string(&bundle).unwrap().contains("hunter2") && translation.wish.secrets.is_empty());
+    assert!(!serde_json::to_string(&bundle).unwrap().contains("hunter2") && translation.requested.secrets.is_empty());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use skep_compose::{Entry, FileError, Kind};
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::{Archive, Shipped};
-use skep_model::stack::wish::{ArchiveWish, StackWish};
+use skep_model::stack::request::{ArchiveRequest, StackRequest};
 use skep_model::stack::{Content, Origin, Revision, StackService};
 use skep_model::task::SecretReference;
 use skep_model::{ConfigId, SecretId};
@@ -120,23 +120,23 @@ fn a_confined_project_reaches_no_file_outside_its_folder() {
 fn a_confined_project_has_only_the_given_variables_and_ships_no_history() {
     let translation = confined(&web_file("environment: [GIVEN, OF_DAEMON], volumes: ['.:/src:ro']")).unwrap();
     assert_eq!(spec(&translation, "web").task.container.env, ["GIVEN=y", "OF_DAEMON"]);
-    let ArchiveWish::Bytes(archive) = &service(&translation, "web").files[0].archive else { panic!("a layer") };
+    let ArchiveRequest::Bytes(archive) = &service(&translation, "web").files[0].archive else { panic!("a layer") };
     let tree = skep_model::shipped::FileTree::decode(&archive.0).unwrap();
     assert!(tree.entries().all(|(path, _)| !path.starts_with(".git") && !path.starts_with("up/")));
 }
 
-/// The revision that the door makes of a wish, with the data of its secrets and configs by id.
-fn stored(wish: &StackWish) -> (Revision, BTreeMap<String, SecretBytes>) {
+/// The revision that the door makes of a request, with the data of its secrets and configs by id.
+fn stored(requested: &StackRequest) -> (Revision, BTreeMap<String, SecretBytes>) {
     let (mut content, mut data) = (Content::default(), BTreeMap::new());
-    for (name, service) in &wish.services {
+    for (name, service) in &requested.services {
         let mut spec = service.spec.clone();
         for (secret_name, file) in service.secrets.iter().cloned() {
             let secret_id = SecretId::from_bits(data.len() as u128);
-            data.insert(secret_id.to_string(), wish.secrets[&secret_name].data.clone());
+            data.insert(secret_id.to_string(), requested.secrets[&secret_name].data.clone());
             spec.task.container.secrets.push(SecretReference { secret_id, secret_name, file });
         }
         for files in &service.files {
-            let ArchiveWish::Bytes(bytes) = &files.archive else { panic!("a layer") };
+            let ArchiveRequest::Bytes(bytes) = &files.archive else { panic!("a layer") };
             let id = ConfigId::from_bits(data.len() as u128);
             data.insert(id.to_string(), bytes.clone());
             let is_large = files.target == "/large";
@@ -154,7 +154,7 @@ fn stored(wish: &StackWish) -> (Revision, BTreeMap<String, SecretBytes>) {
         }
         content.services.insert(name.clone(), StackService { spec, ..StackService::default() });
     }
-    let (stack, source) = (wish.name.clone(), wish.source.clone());
+    let (stack, source) = (requested.name.clone(), requested.source.clone());
     (
         Revision {
             data_step: Default::default(),
@@ -193,7 +193,7 @@ secrets: { key: { file: key.pem } }";
     request.options.profiles = vec!["on".into()];
     let (mut bundle, _) = run(&folder(compose, &others).with_variable("OF_SHELL", "1"), &request).unwrap();
     bundle.images.insert("web".into(), format!("sha256:{}", "a".repeat(64)));
-    let mut first = translate(&bundle, None).unwrap().wish;
+    let mut first = translate(&bundle, None).unwrap().requested;
     assert_eq!(Vec::from_iter(first.source.files.values()), [compose]);
     assert!(!String::from_utf8_lossy(&first.source.private.0).contains("\"pem\""));
     assert_eq!(hidden_files(&first.source), [".env", "conf", "conf/seed", "conf/web.env", "key.pem", "large"]);
@@ -203,10 +203,10 @@ secrets: { key: { file: key.pem } }";
     edited
         .complete_from(&revision, &|id| data.get(id.as_str()).cloned(), &|id| data.get(id.as_str()).cloned())
         .unwrap();
-    let second = translate(&edited, None).unwrap().wish;
+    let second = translate(&edited, None).unwrap().requested;
     let web = first.services.get_mut("shop_web").unwrap();
     web.spec.task.container.user = "after".into();
-    web.files.last_mut().unwrap().archive = ArchiveWish::Layer("layer".into());
+    web.files.last_mut().unwrap().archive = ArchiveRequest::Layer("layer".into());
     assert_eq!((&second.services, &second.secrets), (&first.services, &first.secrets));
     assert_eq!(hidden_files(&second.source), hidden_files(&first.source));
 
@@ -215,7 +215,7 @@ secrets: { key: { file: key.pem } }";
 }
 
 fn edit_of(first: &Bundle, mut edited: Bundle) -> Result<Translation, Problem> {
-    let (revision, _) = stored(&translate(first, None).unwrap().wish);
+    let (revision, _) = stored(&translate(first, None).unwrap().requested);
     edited.complete_from(&revision, &|_| None, &|_| None).unwrap();
     translate(&edited, None)
 }
@@ -239,8 +239,8 @@ fn an_edit_can_leave_out_a_compose_file() {
         request.options.files = listed.iter().map(|file| (*file).to_owned()).collect();
         let (bundle, _) = run(&files, &request).unwrap();
         let mut edited = Bundle::of_text("shop", compose);
-        assert_eq!(edit_of(&bundle, edited.clone()).unwrap().wish.services.len(), 2);
+        assert_eq!(edit_of(&bundle, edited.clone()).unwrap().requested.services.len(), 2);
         edited.left_out.push("compose.override.yaml".into());
-        assert_eq!(Vec::from_iter(edit_of(&bundle, edited).unwrap().wish.services.keys()), ["shop_web"]);
+        assert_eq!(Vec::from_iter(edit_of(&bundle, edited).unwrap().requested.services.keys()), ["shop_web"]);
     }
 }

@@ -1,14 +1,14 @@
 //! Tests of writable bind mounts: a folder becomes one volume, and its data is told apart from the files that every
 //! deploy ships.
 
-use skep_model::stack::tree::TreeWish;
+use skep_model::stack::tree::TreeRequest;
 
 use super::*;
 
 /// Reads a project as `skep deploy` does.
-fn sent(compose: &str, others: &[(&str, &str)]) -> (Bundle, TreeWish) {
+fn sent(compose: &str, others: &[(&str, &str)]) -> (Bundle, TreeRequest) {
     let (bundle, mut translation) = run(&folder(compose, others), &Request { imports: true, ..request() }).unwrap();
-    (bundle, translation.wish.trees.remove(0))
+    (bundle, translation.requested.trees.remove(0))
 }
 
 /// Returns each mount as `VOLUME/SUBPATH`, in a swarm that has these volumes.
@@ -46,17 +46,17 @@ fn databases_uploads_and_declared_paths_are_imported_and_not_shipped() {
         ("app/zone.db", "text"),
         ("app/log/format.py", ""),
     ];
-    let (bundle, wish) = sent(&compose, &files);
-    assert_eq!(Vec::from_iter(&wish.importable), ["mail", "pg", "shop.db", "uploads"]);
-    assert_eq!(Vec::from_iter(wish.seed.entries.keys()), ["log", "log/format.py", "zone.db"]);
+    let (bundle, requested) = sent(&compose, &files);
+    assert_eq!(Vec::from_iter(&requested.importable), ["mail", "pg", "shop.db", "uploads"]);
+    assert_eq!(Vec::from_iter(requested.seed.entries.keys()), ["log", "log/format.py", "zone.db"]);
     assert!(!bundle.files.contains_key("app/shop.db"));
 }
 
 #[test]
 fn a_folder_that_a_server_has_filled_is_data_as_a_whole() {
     let files = [("data/queues/MANIFEST-000001", "\0"), ("data/r.git/refs/heads/main", "old commit")];
-    let (_, wish) = sent(&web_file("volumes: ['./data:/data']"), &files);
-    assert_eq!((Vec::from_iter(&wish.importable), wish.seed.entries.len()), (vec![&String::new()], 0));
+    let (_, requested) = sent(&web_file("volumes: ['./data:/data']"), &files);
+    assert_eq!((Vec::from_iter(&requested.importable), requested.seed.entries.len()), (vec![&String::new()], 0));
 }
 
 #[test]

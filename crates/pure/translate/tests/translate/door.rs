@@ -4,7 +4,7 @@
 use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, admit};
 use skep_model::cluster::Cluster;
 use skep_model::network::NetworkSpec;
-use skep_model::stack::wish::{ArchiveWish, StackWish};
+use skep_model::stack::request::{ArchiveRequest, StackRequest};
 use skep_model::{ClusterId, Labels, Timestamp};
 use skep_store::{Batch, Change, Store};
 
@@ -58,21 +58,21 @@ impl Swarm {
     }
 }
 
-/// Deploys a wish to a new swarm that has its external networks and volumes.
-pub(crate) fn plan(mut wish: StackWish) -> Result<(), String> {
+/// Deploys a request to a new swarm that has its external networks and volumes.
+pub(crate) fn plan(mut requested: StackRequest) -> Result<(), String> {
     let mut swarm = Swarm::new();
     let attached =
-        wish.services.values().flat_map(|service| service.spec.networks()).map(|network| network.target.clone());
+        requested.services.values().flat_map(|service| service.spec.networks()).map(|network| network.target.clone());
     let mut external: std::collections::BTreeSet<String> = attached.collect();
     external.retain(|name| {
-        wish.networks.iter().all(|own| own.name != *name) && !["host", "bridge"].contains(&name.as_str())
+        requested.networks.iter().all(|own| own.name != *name) && !["host", "bridge"].contains(&name.as_str())
     });
     external.iter().try_for_each(|name| swarm.create_network(name))?;
-    wish.external_volumes.clear();
-    for files in wish.services.values_mut().flat_map(|service| &mut service.files) {
-        if matches!(&files.archive, ArchiveWish::Bytes(bytes) if !skep_model::shipped::fits_a_config(&bytes.0)) {
-            files.archive = ArchiveWish::Layer(format!("sha256:{}", "a".repeat(64)));
+    requested.external_volumes.clear();
+    for files in requested.services.values_mut().flat_map(|service| &mut service.files) {
+        if matches!(&files.archive, ArchiveRequest::Bytes(bytes) if !skep_model::shipped::fits_a_config(&bytes.0)) {
+            files.archive = ArchiveRequest::Layer(format!("sha256:{}", "a".repeat(64)));
         }
     }
-    swarm.write(&Intent::Deploy(Box::new(Deployment::new(wish, "root"))))
+    swarm.write(&Intent::Deploy(Box::new(Deployment::new(requested, "root"))))
 }

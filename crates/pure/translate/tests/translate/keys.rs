@@ -155,7 +155,7 @@ enum Outcome {
     /// The loader refused it.
     Invalid,
     Refused(String),
-    /// The wish and the builds, and the warnings.
+    /// The request and the builds, and the warnings.
     Translated(String, Vec<String>),
 }
 
@@ -170,11 +170,11 @@ fn outcome(file: &Value) -> Outcome {
             assert!(problem.excerpt.is_some(), "no line is shown: {problem}");
             Outcome::Refused(problem.message)
         }
-        Ok((_, Translation { mut wish, mut builds, warnings, .. })) => {
-            wish.source = Default::default();
+        Ok((_, Translation { mut requested, mut builds, warnings, .. })) => {
+            requested.source = Default::default();
             builds.iter_mut().for_each(|build| build.at = Default::default());
-            let mut text = format!("{wish:?} {builds:?}");
-            let blobs = wish.secrets.values().chain(wish.configs.values()).map(|blob| &blob.data);
+            let mut text = format!("{requested:?} {builds:?}");
+            let blobs = requested.secrets.values().chain(requested.configs.values()).map(|blob| &blob.data);
             blobs
                 .chain(builds.iter().flat_map(|build| build.secrets.values()))
                 .for_each(|data| write!(text, "{:?}", data.0).unwrap());

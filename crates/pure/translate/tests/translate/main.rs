@@ -14,7 +14,7 @@ mod storage;
 
 use skep_compose::{Files, MemoryFiles, Options, Problem};
 use skep_model::service::ServiceSpec;
-use skep_model::stack::wish::ServiceWish;
+use skep_model::stack::request::ServiceRequest;
 use skep_translate::{Bundle, Request, Translation, collect, translate};
 
 const FOLDER: &str = "/home/u/shop";
@@ -33,10 +33,10 @@ fn folder(compose: &str, others: &[(&str, &str)]) -> MemoryFiles {
 fn run(files: &dyn Files, request: &Request) -> Result<(Bundle, Translation), Problem> {
     let (bundle, translation) = collect(files, request)?;
     let sent: Bundle = serde_json::from_str(&serde_json::to_string(&bundle).unwrap()).unwrap();
-    let mut on_manager = translate(&sent, None).unwrap().wish;
+    let mut on_manager = translate(&sent, None).unwrap().requested;
     // Only the client has read the variables of a build's secrets, and the manager knows the project's name.
-    on_manager.source.private = translation.wish.source.private.clone();
-    assert_eq!(on_manager, translation.wish);
+    on_manager.source.private = translation.requested.source.private.clone();
+    assert_eq!(on_manager, translation.requested);
     Ok((bundle, translation))
 }
 
@@ -64,8 +64,8 @@ fn web(keys: &str) -> ServiceSpec {
 }
 
 #[track_caller]
-fn service<'a>(translation: &'a Translation, key: &str) -> &'a ServiceWish {
-    &translation.wish.services[&format!("shop_{key}")]
+fn service<'a>(translation: &'a Translation, key: &str) -> &'a ServiceRequest {
+    &translation.requested.services[&format!("shop_{key}")]
 }
 
 #[track_caller]

@@ -38,7 +38,7 @@ fn a_network_mode_replaces_the_networks_and_the_hosts_has_no_ports() {
     let translation = stack(&web_file("network_mode: host, ports: ['80:80']"));
     let on_host = spec(&translation, "web");
     assert_eq!((&*on_host.networks()[0].target, on_host.networks()[0].aliases.len()), ("host", 0));
-    assert!(on_host.endpoint.as_ref().unwrap().ports.is_empty() && translation.wish.networks.is_empty());
+    assert!(on_host.endpoint.as_ref().unwrap().ports.is_empty() && translation.requested.networks.is_empty());
     assert_warns(&translation, "the ports of web have no effect");
     let alone = web("network_mode: none");
     assert!(alone.networks().is_empty() && alone.task.container.extras.unwrap().no_network);
@@ -52,7 +52,7 @@ fn with_network(definition: &str) -> MemoryFiles {
 fn a_bridge_becomes_an_attachable_overlay_with_its_addresses() {
     let pools = "[{ subnet: 10.1.0.0/24, gateway: 10.1.0.9, ip_range: 10.1.0.128/25 }, { subnet: 'fd00::/64' }]";
     let files = with_network(&format!("{{ driver: bridge, enable_ipv6: true, ipam: {{ config: {pools} }} }}"));
-    let [network] = &of_files(&files).wish.networks[..] else { panic!("one network") };
+    let [network] = &of_files(&files).requested.networks[..] else { panic!("one network") };
     assert_eq!(
         (&*network.name, &*network.driver, network.attachable, network.ipv6),
         ("shop_back", "overlay", true, true)

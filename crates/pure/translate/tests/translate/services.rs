@@ -47,7 +47,7 @@ fn a_name_that_a_swarm_forbids_is_changed_and_stays_an_alias() {
     let long = "x".repeat(70);
     let translation =
         stack(&format!("services: {{ a.b: {{ image: a }}, {long}1: {{ image: a }}, {long}2: {{ image: a }} }}"));
-    assert_eq!(translation.wish.services.len(), 3);
+    assert_eq!(translation.requested.services.len(), 3);
     assert_eq!(spec(&translation, "a-b").networks()[0].aliases, ["a.b"]);
     assert_refused(&folder("services: { a.b: { image: a }, a-b: { image: a } }", &[]), "two services would be named");
 }
@@ -126,7 +126,7 @@ fn steps_before_the_start_run_in_order_with_the_mounts_and_without_the_names_of_
 
 #[test]
 fn tasks_may_overlap_unless_they_would_meet() {
-    let may_overlap = |keys: &str| skep_model::overlap::hindrance(&web(keys)).is_none();
+    let may_overlap = |keys: &str| skep_model::overlap::overlap_obstacle(&web(keys)).is_none();
     for keys in ["ports: ['80:80']", "volumes: ['/srv/a:/a:ro', '/var/run/docker.sock:/d.sock']", "tmpfs: /tmp"] {
         assert!(may_overlap(keys), "{keys}");
     }
@@ -207,13 +207,14 @@ configs: { site: { content: 'listen ${PORT:-80}' }, run: { file: run.sh } }";
     let without_token =
         folder(compose, &[("key.pem", "pem")]).with_entry("/home/u/shop/run.sh", Kind::File, 0o755, b"#!");
     let translation = of_files(&without_token.clone().with_variable("TOKEN", "t"));
-    let blobs = translation.wish.secrets.iter().chain(&translation.wish.configs);
+    let blobs = translation.requested.secrets.iter().chain(&translation.requested.configs);
     let contents =
         Vec::from_iter(blobs.map(|(name, blob)| format!("{name}={}", String::from_utf8_lossy(&blob.data.0))));
     assert_eq!(contents, ["shop_key=pem", "shop_token=t", "shop_run=#!", "shop_site=listen 80"]);
-    let wish = service(&translation, "web");
-    let places =
-        Vec::from_iter(wish.secrets.iter().chain(&wish.configs).map(|(name, file)| (&**name, &*file.name, file.mode)));
+    let requested = service(&translation, "web");
+    let places = Vec::from_iter(
+        requested.secrets.iter().chain(&requested.configs).map(|(name, file)| (&**name, &*file.name, file.mode)),
+    );
     assert_eq!(
         places[2..],
         [("theirs", "theirs", 0o444), ("shop_site", "site", 0o444), ("shop_run", "/run.sh", 0o555)]

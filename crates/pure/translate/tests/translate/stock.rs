@@ -21,14 +21,14 @@ fn stock_services() -> Vec<ServiceSpec> {
 }
 
 /// Fills in what the door adds, with the ids that the stock CLI was given.
-fn admitted(wish: &ServiceWish, stock: &ServiceSpec) -> ServiceSpec {
-    let mut spec = wish.spec.clone();
+fn admitted(requested: &ServiceRequest, stock: &ServiceSpec) -> ServiceSpec {
+    let mut spec = requested.spec.clone();
     let (container, id) = (&mut spec.task.container, "a".repeat(25));
     container.image = container.image.parse::<Reference>().unwrap().familiar();
-    for (secret_name, file) in wish.secrets.iter().cloned() {
+    for (secret_name, file) in requested.secrets.iter().cloned() {
         container.secrets.push(SecretReference { secret_id: id.parse().unwrap(), secret_name, file });
     }
-    for (config_name, file) in wish.configs.iter().cloned() {
+    for (config_name, file) in requested.configs.iter().cloned() {
         container.configs.push(ConfigReference { config_id: id.parse().unwrap(), config_name, file });
     }
     keep_equivalent_template(&mut spec, stock);
@@ -43,9 +43,9 @@ fn ours(compose: &str) -> Translation {
 fn every_service_keeps_the_template_mode_ports_and_labels_of_the_stock_cli() {
     let translation = ours(STACK);
     let stock_services = stock_services();
-    assert_eq!(stock_services.len(), translation.wish.services.len());
+    assert_eq!(stock_services.len(), translation.requested.services.len());
     for stock in stock_services {
-        let spec = admitted(&translation.wish.services[&stock.name], &stock);
+        let spec = admitted(&translation.requested.services[&stock.name], &stock);
         assert_eq!(spec.task, stock.task);
         assert_eq!((spec.mode, &spec.endpoint), (stock.mode, &stock.endpoint));
         assert!(stock.update.is_none() || stock.update == spec.update, "{}", stock.name);
@@ -66,7 +66,7 @@ fn a_real_change_in_the_file_is_no_take_over() {
 
 #[test]
 fn the_networks_are_those_of_the_stock_cli() {
-    let networks = ours(STACK).wish.networks;
+    let networks = ours(STACK).requested.networks;
     assert_eq!(networks.len(), sent("Networks").len());
     for (ours, stock) in networks.iter().zip(sent("Networks")) {
         let options = serde_json::from_value::<Option<skep_model::Labels>>(stock["Options"].clone()).unwrap();
@@ -84,5 +84,5 @@ fn the_networks_are_those_of_the_stock_cli() {
 fn the_door_admits_a_stack_with_every_kind_of_object() {
     let compose = STACK.replace("theirs: { external: true }", "theirs: { file: stack.yaml }");
     let compose = compose.replace("- kept:/kept:nocopy", "- ./stack.yaml:/seed");
-    assert_eq!(door::plan(of_files(&folder(&compose, &[("stack.yaml", "text")])).wish), Ok(()));
+    assert_eq!(door::plan(of_files(&folder(&compose, &[("stack.yaml", "text")])).requested), Ok(()));
 }

@@ -3,17 +3,17 @@
 
 use skep_compose::Kind;
 use skep_model::shipped::{Entry, FileTree};
-use skep_model::stack::wish::{ArchiveWish, FilesWish};
+use skep_model::stack::request::{ArchiveRequest, FilesRequest};
 use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL};
 
 use super::*;
 
-fn tree(files: &FilesWish) -> FileTree {
-    let ArchiveWish::Bytes(bytes) = &files.archive else { panic!("a layer") };
+fn tree(files: &FilesRequest) -> FileTree {
+    let ArchiveRequest::Bytes(bytes) = &files.archive else { panic!("a layer") };
     FileTree::decode(&bytes.0).unwrap()
 }
 
-fn paths(files: &FilesWish) -> Vec<String> {
+fn paths(files: &FilesRequest) -> Vec<String> {
     tree(files).entries().map(|(path, _)| path.to_owned()).collect()
 }
 
@@ -160,5 +160,5 @@ fn an_absolute_path_inside_the_project_is_the_nodes_own() {
 fn only_external_volumes_that_are_mounted_must_exist() {
     let volumes = "volumes: { own: {}, old: { external: true, name: orders }, unused: { external: true } }";
     let translation = stack(&(web_file("volumes: ['own:/own', 'old:/old']") + volumes));
-    assert_eq!(Vec::from_iter(&translation.wish.external_volumes), ["orders"]);
+    assert_eq!(Vec::from_iter(&translation.requested.external_volumes), ["orders"]);
 }

@@ -111,11 +111,11 @@ impl Node {
     }
 
     pub fn audit(&self) -> AuditLog {
-        AuditLog::new(&self.inner.config.data_root, self.happenings().clone())
+        AuditLog::new(&self.inner.config.data_root, self.timeline_queue().clone())
     }
 
-    pub fn happenings(&self) -> &crate::happenings::Happenings {
-        &self.inner.events.happenings
+    pub fn timeline_queue(&self) -> &crate::timeline_events::TimelineQueue {
+        &self.inner.events.timeline_queue
     }
 
     pub fn engine(&self) -> &Engine {

@@ -14,7 +14,7 @@ use skep_model::reference::is_digest;
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::fits_a_config;
 use skep_model::stack::plan::StackPlan;
-use skep_model::stack::wish::{ArchiveWish, Pull, ServiceWish, StackWish};
+use skep_model::stack::request::{ArchiveRequest, Pull, ServiceRequest, StackRequest};
 use skep_outbound::retry::{PATIENCE, patiently};
 use skep_store::{Batch, Format, Store};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +52,7 @@ impl Node {
     /// Makes a revision, or the run of [`Deployment::run`].
     #[boxed]
     pub async fn write_deployment(&self, caller: &Caller, mut deployment: Deployment) -> Result<Reply> {
-        self.check_stack_access(caller, &deployment.wish.name).await?;
+        self.check_stack_access(caller, &deployment.requested.name).await?;
         self.complete(&mut deployment).await?;
         self.write(caller, Intent::Deploy(Box::new(deployment))).await
     }
@@ -60,7 +60,7 @@ impl Node {
     /// Returns what [`Node::stack_deploy`] would do now, and writes nothing.
     #[boxed]
     pub async fn stack_plan(&self, caller: &Caller, mut deployment: Deployment) -> Result<StackPlan> {
-        let name = deployment.wish.name.clone();
+        let name = deployment.requested.name.clone();
         self.check_stack_access(caller, &name).await?;
         self.complete(&mut deployment).await?;
         let newer = self.newer_images(&deployment)?;
@@ -81,15 +81,15 @@ impl Node {
     fn newer_images(&self, deployment: &Deployment) -> Result<Vec<(String, String)>> {
         let view = self.view()?;
         let created = |name: &str| Some(self.engine().images().inspect(name).ok()?.summary.created);
-        let newer = |(name, wish): (&String, &ServiceWish)| {
+        let newer = |(name, requested): (&String, &ServiceRequest)| {
             let (tag, pinned) =
-                (&wish.spec.task.container.image, &view.find_service(name).ok()?.spec.task.container.image);
+                (&requested.spec.task.container.image, &view.find_service(name).ok()?.spec.task.container.image);
             // The digest of an image that no registry has is its id.
             let running = created(pinned).or_else(|| created(pinned.split_once('@')?.1))?;
-            (wish.built.is_none() && created(tag)? > running).then(|| (name.clone(), tag.clone()))
+            (requested.built.is_none() && created(tag)? > running).then(|| (name.clone(), tag.clone()))
         };
         let may_miss_one = !deployment.pull && deployment.with_old_variables.is_none();
-        Ok(deployment.wish.services.iter().filter(|_| may_miss_one).filter_map(newer).collect())
+        Ok(deployment.requested.services.iter().filter(|_| may_miss_one).filter_map(newer).collect())
     }
 
     #[boxed]
@@ -125,17 +125,17 @@ impl Node {
 
     /// Does the work on a deploy that needs this host's volumes and images.
     async fn complete(&self, deployment: &mut Deployment) -> Result<()> {
-        for wish in [&mut deployment.wish].into_iter().chain(&mut deployment.with_old_variables) {
+        for requested in [&mut deployment.requested].into_iter().chain(&mut deployment.with_old_variables) {
             // A volume that was created just before the deploy may not be in this host's report yet.
-            wish.external_volumes.retain(|name| self.engine().volumes().inspect(name).is_err());
-            wish.services.values_mut().try_for_each(|service| self.name_image_id(service))?;
-            self.ship_large_files(wish).await?;
+            requested.external_volumes.retain(|name| self.engine().volumes().inspect(name).is_err());
+            requested.services.values_mut().try_for_each(|service| self.name_image_id(service))?;
+            self.ship_large_files(requested).await?;
         }
         Ok(())
     }
 
     /// Turns `image: sha256:…` into `NAME@sha256:…`, because nodes pass images to each other by name.
-    fn name_image_id(&self, service: &mut ServiceWish) -> Result<()> {
+    fn name_image_id(&self, service: &mut ServiceRequest) -> Result<()> {
         let id = &mut service.spec.task.container.image;
         if is_digest(id) {
             let tag =
@@ -150,10 +150,10 @@ impl Node {
     }
 
     /// Replaces each archive that is too large for a config by an image.
-    async fn ship_large_files(&self, wish: &mut StackWish) -> Result<()> {
+    async fn ship_large_files(&self, requested: &mut StackRequest) -> Result<()> {
         let mut shipped: BTreeMap<String, String> = BTreeMap::new();
-        for files in wish.services.values_mut().flat_map(|service| &mut service.files) {
-            let ArchiveWish::Bytes(archive) = &mut files.archive else { continue };
+        for files in requested.services.values_mut().flat_map(|service| &mut service.files) {
+            let ArchiveRequest::Bytes(archive) = &mut files.archive else { continue };
             if fits_a_config(&archive.0) {
                 continue;
             }
@@ -164,7 +164,7 @@ impl Node {
                 })?,
             };
             shipped.insert(files.name.clone(), id.clone());
-            files.archive = ArchiveWish::Layer(id);
+            files.archive = ArchiveRequest::Layer(id);
         }
         Ok(())
     }
@@ -191,7 +191,7 @@ impl Node {
         let _on_drop = abandoned.clone().drop_guard();
         let is_abandoned = move || abandoned.is_cancelled();
         let preview =
-            move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now(), is_abandoned);
+            move || skep_control::deploy_plan::plan_deploy(&before, scratch.read(), &stack, data, now(), is_abandoned);
         let plan = tokio::task::spawn_blocking(preview).await;
         let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
         plan.data.check().map_err(NodeError::BadRequest)?;

@@ -110,7 +110,7 @@ impl ManagerConfig {
             runtimes: config.runtimes.clone(),
             format: config.format,
             events: events.clone(),
-            audit: AuditLog::new(&config.data_root, events.happenings.clone()),
+            audit: AuditLog::new(&config.data_root, events.timeline_queue.clone()),
             loops: config.loops.clone(),
             gossip: gossip.clone(),
             proxy,

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skep_cluster::NodeError;
 use skep_consensus::{Consensus, ProposeError};
-use skep_control::certificates::issuers::Signatory;
+use skep_control::certificates::issuers::ResolvedIssuer;
 use skep_control::certificates::requests::{self, Job};
 use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, current_chain, outcome};
 use skep_control::routing::Routing;
@@ -195,7 +195,7 @@ impl Orders {
                 }
             };
             match stored {
-                Ok(None) if order.job.as_ref().is_some_and(|job| job.wish.is_none()) => {}
+                Ok(None) if order.job.as_ref().is_some_and(|job| job.requested.is_none()) => {}
                 Ok(None) => tracing::info!(name, issuer, "got a certificate"),
                 Ok(Some(failure)) => tracing::warn!(name, issuer, failure.error, "cannot get a certificate"),
                 Err(error) => {
@@ -224,29 +224,31 @@ impl Orders {
 
     /// Returns `None` if the job only tries an issuer.
     async fn run(&self, job: &Job) -> Result<Option<SignedKey>, Error> {
-        let Some(wish) = &job.wish else {
-            match &job.signatory {
-                Signatory::OwnKey => {}
-                Signatory::Authority(authority) => signing::check_authority(authority)?,
+        let Some(requested) = &job.requested else {
+            match &job.resolved_issuer {
+                ResolvedIssuer::OwnKey => {}
+                ResolvedIssuer::Authority(authority) => signing::check_authority(authority)?,
                 // Another issuer may have registered the same account.
-                Signatory::Acme { account, .. } => acme::reach(account, &self.account(account, None).await?).await?,
+                ResolvedIssuer::Acme { account, .. } => {
+                    acme::reach(account, &self.account(account, None).await?).await?
+                }
             }
             return Ok(None);
         };
-        let key = match job.key.as_ref().filter(|key| keys::is_of_type(key, wish.key_type)) {
+        let key = match job.key.as_ref().filter(|key| keys::is_of_type(key, requested.key_type)) {
             Some(key) => key.clone(),
-            None => new_key(wish.key_type, wish.is_pkcs8).await?,
+            None => new_key(requested.key_type, requested.is_pkcs8).await?,
         };
-        Ok(Some(match &job.signatory {
-            Signatory::OwnKey => signing::sign(wish, key, None)?,
-            Signatory::Authority(authority) => signing::sign(wish, key, Some(authority))?,
-            Signatory::Acme { account, names } => {
+        Ok(Some(match &job.resolved_issuer {
+            ResolvedIssuer::OwnKey => signing::sign(requested, key, None)?,
+            ResolvedIssuer::Authority(authority) => signing::sign(requested, key, Some(authority))?,
+            ResolvedIssuer::Acme { account, names } => {
                 let view = self.consensus.view();
                 let request = view.get::<CertificateRequest>(&job.object);
                 let failures = count(request.and_then(|request| request.status.attempt.failure.as_ref()));
                 drop(view);
                 let wanted =
-                    acme::Wanted { names, common_name: wish.common_name(), key: &key, replaced: None, failures };
+                    acme::Wanted { names, common_name: requested.common_name(), key: &key, replaced: None, failures };
                 let chain = self.order_by_acme(account, &wanted).await?;
                 SignedKey { key, chain, authority: String::new() }
             }

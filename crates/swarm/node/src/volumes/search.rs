@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use nix::sys::statfs::statfs;
 use skep_engine::volume::{VolumeStore, has_files};
-use skep_model::volume::search::{SearchAnswer, Searches, Sighting, is_folder};
+use skep_model::volume::search::{SearchAnswer, SearchOutcome, Searches, is_folder};
 use skep_os::blocking;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
@@ -45,12 +45,12 @@ pub(super) async fn relay(member: Arc<Member>, store: VolumeStore, surveys: mpsc
         let searches = asked(assignments.borrow().as_ref()).cloned();
         let mut found = BTreeMap::new();
         for (subject, asked) in searches.clone().unwrap_or_default() {
-            let sighting = if is_folder(&subject) {
+            let search_outcome = if is_folder(&subject) {
                 folders.look(&store, &subject).await
             } else {
                 left_by_compose(&store, &subject).await
             };
-            found.insert(subject, SearchAnswer { asked, sighting });
+            found.insert(subject, SearchAnswer { asked, search_outcome });
         }
         if found.keys().any(|subject| !is_folder(subject)) {
             let (request, done) = oneshot::channel();
@@ -73,65 +73,65 @@ pub(super) async fn relay(member: Arc<Member>, store: VolumeStore, surveys: mpsc
     }
 }
 
-async fn left_by_compose(store: &VolumeStore, name: &str) -> Sighting {
+async fn left_by_compose(store: &VolumeStore, name: &str) -> SearchOutcome {
     let (store, name) = (store.clone(), name.to_owned());
-    blocking(move || store.predecessor(&name)).await.map_or(Sighting::Nothing, |_| Sighting::LeftByCompose)
+    blocking(move || store.predecessor(&name)).await.map_or(SearchOutcome::Nothing, |_| SearchOutcome::LeftByCompose)
 }
 
 /// Looks at folders on threads of their own, which the daemon does not wait for when it ends.
 #[derive(Default)]
 struct Folders {
     /// Looks that have not returned, by path. Such a folder gets no second thread.
-    hanging: BTreeMap<String, oneshot::Receiver<Sighting>>,
+    hanging: BTreeMap<String, oneshot::Receiver<SearchOutcome>>,
 }
 
 impl Folders {
-    async fn look(&mut self, store: &VolumeStore, folder: &str) -> Sighting {
+    async fn look(&mut self, store: &VolumeStore, folder: &str) -> SearchOutcome {
         self.hanging.retain(|_, result| result.try_recv() == Err(TryRecvError::Empty));
         if self.hanging.contains_key(folder) {
-            return Sighting::Unreadable;
+            return SearchOutcome::Unreadable;
         }
         let (sender, mut result) = oneshot::channel();
         let (store, path) = (store.clone(), PathBuf::from(folder));
         let look = move || {
-            let sighting = if store.missing_disk(&path).is_none() { look_at(&path).ok() } else { None };
-            let _ = sender.send(sighting.unwrap_or(Sighting::Unreadable));
+            let search_outcome = if store.missing_disk(&path).is_none() { look_at(&path).ok() } else { None };
+            let _ = sender.send(search_outcome.unwrap_or(SearchOutcome::Unreadable));
         };
         if std::thread::Builder::new().name("look-at-folder".into()).spawn(look).is_err() {
-            return Sighting::Unreadable;
+            return SearchOutcome::Unreadable;
         }
-        if let Ok(Ok(sighting)) = timeout(PATIENCE, &mut result).await {
-            return sighting;
+        if let Ok(Ok(search_outcome)) = timeout(PATIENCE, &mut result).await {
+            return search_outcome;
         }
         self.hanging.insert(folder.to_owned(), result);
-        Sighting::Unreadable
+        SearchOutcome::Unreadable
     }
 }
 
 /// A file server shows all hosts the same inode number and times, and a copy has others.
-fn look_at(path: &Path) -> io::Result<Sighting> {
+fn look_at(path: &Path) -> io::Result<SearchOutcome> {
     let metadata = match path.metadata() {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Sighting::Nothing);
+            return Ok(SearchOutcome::Nothing);
         }
         other => other?,
     };
     // A server that maps root to nobody keeps the daemon out of a database's folder, and a busy folder loses entries.
     let is_filled = |error: &io::Error| matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound);
     if metadata.is_dir() && !has_files(path).or_else(|error| if is_filled(&error) { Ok(true) } else { Err(error) })? {
-        return Ok(Sighting::Nothing);
+        return Ok(SearchOutcome::Nothing);
     }
     let time = metadata.created().or_else(|_| metadata.modified())?.duration_since(UNIX_EPOCH).unwrap_or_default();
     let identity = metadata.ino().rotate_left(32) ^ time.as_nanos() as u64;
     let file_system = statfs(path)?.filesystem_type().0 as u32;
     Ok(if NETWORK_FILE_SYSTEMS.contains(&file_system) {
-        Sighting::FilesOnServer(identity)
+        SearchOutcome::FilesOnServer(identity)
     } else if LOCAL_FILE_SYSTEMS.contains(&file_system) {
         // A cloned disk has the same numbers and times, but another kernel or another device.
         let mut hasher = DefaultHasher::new();
         (skep_os::boot::of_kernel(), metadata.dev()).hash(&mut hasher);
-        Sighting::Files(identity ^ hasher.finish())
+        SearchOutcome::Files(identity ^ hasher.finish())
     } else {
-        Sighting::Files(identity)
+        SearchOutcome::Files(identity)
     })
 }

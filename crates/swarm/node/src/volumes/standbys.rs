@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::link::lost_thread;
 use super::orders::Orders;
-use super::replicas::recover;
+use super::standby_copies::recover;
 use super::update::{Limits, Notice, Report, Updater};
 use crate::member::Member;
 

@@ -24,7 +24,7 @@ use super::line::{self, Incoming, Outgoing, SILENCE};
 use super::link::{self, call_failed, kind_of, lost_thread, store_failed};
 use super::orders::FreshOrders;
 use super::pipe::Pipe;
-use super::replicas::{Replicas, ShowProgress, recover};
+use super::standby_copies::{ShowProgress, StandbyCopies, recover};
 use crate::member::Member;
 
 /// Each report of progress is a write to the swarm's log.
@@ -66,10 +66,10 @@ pub(super) struct Updater {
 struct Links {
     connection: Option<Connection>,
     /// `None` while `work` has them, and after it has failed.
-    replicas: Option<Replicas<Pipe>>,
-    /// Ends the streams of `replicas`.
+    standby_copies: Option<StandbyCopies<Pipe>>,
+    /// Ends the streams of `standby_copies`.
     stop: CancellationToken,
-    work: Option<BoxFuture<'static, Result<Replicas<Pipe>, Failure>>>,
+    work: Option<BoxFuture<'static, Result<StandbyCopies<Pipe>, Failure>>>,
     /// The two directions of the present update's call.
     requests: Option<Outgoing>,
     answers: Option<Incoming>,
@@ -97,18 +97,19 @@ async fn next_answer(answers: &mut Incoming, cancel: &CancellationToken) -> Answ
 
 impl Links {
     /// Hands the replicas to `work`, which runs on a thread. After an error they are closed.
-    fn start(&mut self, work: impl FnOnce(&mut Replicas<Pipe>) -> Result<(), Failure> + Send + 'static) {
-        let replicas = self.replicas.take();
+    fn start(&mut self, work: impl FnOnce(&mut StandbyCopies<Pipe>) -> Result<(), Failure> + Send + 'static) {
+        let standby_copies = self.standby_copies.take();
         self.work = Some(Box::pin(async move {
-            let mut replicas = replicas.ok_or_else(closed)?;
-            let worked = in_background("update-standby", move || work(&mut replicas).map(|()| replicas)).await;
+            let mut standby_copies = standby_copies.ok_or_else(closed)?;
+            let worked =
+                in_background("update-standby", move || work(&mut standby_copies).map(|()| standby_copies)).await;
             worked.ok_or_else(lost_thread)?
         }));
     }
 
     /// Waits for the end of the work, and leaves the home's answers for later.
     async fn finish(&mut self) -> Result<(), Failure> {
-        self.replicas = Some(self.work.take().ok_or_else(closed)?.await?);
+        self.standby_copies = Some(self.work.take().ok_or_else(closed)?.await?);
         Ok(())
     }
 
@@ -124,7 +125,7 @@ impl Links {
             biased;
             Some(worked) = OptionFuture::from(self.work.as_mut()) => {
                 self.work = None;
-                Event::Done(worked.map(|replicas| self.replicas = Some(replicas)))
+                Event::Done(worked.map(|standby_copies| self.standby_copies = Some(standby_copies)))
             }
             Some(answer) = OptionFuture::from(self.answers.as_mut().map(|answers| next_answer(answers, cancel))) => {
                 if !matches!(answer, Answer::Frozen) {
@@ -180,7 +181,7 @@ impl Updater {
                 Step::Wait => links.next_event(&self.cancel).await,
                 Step::Commit { moment, pause } => {
                     tracing::debug!(volumes = ?self.group.volumes.keys(), ?pause, "committing an update of a standby");
-                    links.start(move |replicas| replicas.commit(moment, pause));
+                    links.start(move |standby_copies| standby_copies.commit(moment, pause));
                     Event::Done(links.finish().await)
                 }
                 Step::Undo => {
@@ -243,10 +244,10 @@ impl Updater {
                 store.describe_standby(&name, description.created_at, description.labels).map_err(store_failed)?;
                 streams.push((name, stream));
             }
-            Replicas::open(store, streams, own_stop)
+            StandbyCopies::open(store, streams, own_stop)
         };
-        let replicas = in_background("update-standby", open).await.ok_or_else(lost_thread)??;
-        Ok(Links { connection: Some(connection), replicas: Some(replicas), stop, ..Links::default() })
+        let standby_copies = in_background("update-standby", open).await.ok_or_else(lost_thread)??;
+        Ok(Links { connection: Some(connection), standby_copies: Some(standby_copies), stop, ..Links::default() })
     }
 
     async fn begin(&self, links: &mut Links) -> Result<(), Failure> {
@@ -257,7 +258,7 @@ impl Updater {
         links.requests = Some(requests);
         links.answers = Some(Incoming(answers.into_inner().boxed()));
         links.shows_progress = true;
-        links.start(Replicas::begin);
+        links.start(StandbyCopies::begin);
         links.finish().await
     }
 
@@ -273,9 +274,9 @@ impl Updater {
                 report(Notice::Progressed(volumes.clone()));
             }
         };
-        links.start(move |replicas| {
+        links.start(move |standby_copies| {
             let show: ShowProgress<'_> = &show;
-            replicas.round(kind_of(round), shows_progress.then_some(show))
+            standby_copies.round(kind_of(round), shows_progress.then_some(show))
         });
     }
 

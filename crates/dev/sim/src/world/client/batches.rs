@@ -14,7 +14,7 @@ use skep_model::task::Placement;
 use skep_model::{Labels, Meta, NetworkId, SecretId, ServiceId, Timestamp};
 use skep_store::{Batch, Change, ObjectKey, View};
 
-use super::Wish;
+use super::UserRequest;
 use crate::dice::Dice;
 use crate::node_ids::node_of;
 use crate::world::automation::admitted;
@@ -22,7 +22,13 @@ use crate::world::invariants::{Evidence, TAG};
 use crate::world::storage::most_replicas;
 
 /// Turns a request into a batch as `facade/` does, from a manager's view and guarded by the version in it.
-pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) -> Option<(Batch, Evidence)> {
+pub(super) fn make(
+    requested: &UserRequest,
+    number: u64,
+    view: &View,
+    at: Timestamp,
+    ids: &mut Dice,
+) -> Option<(Batch, Evidence)> {
     let tag = number.to_string();
     let tagged = |labels: &mut Labels| {
         labels.insert(TAG.into(), tag.clone());
@@ -47,31 +53,31 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
         Some((batch, Evidence::Node { id, tag: tag.clone() }))
     };
     let one = |change: Change, evidence: Evidence| Some((Batch::new(at, vec![change]), evidence));
-    match wish {
-        Wish::Create { spec, .. } => {
+    match requested {
+        UserRequest::Create { spec, .. } => {
             let id = ServiceId::from_bits(ids.next_id());
             let mut spec = (**spec).clone();
             tagged(&mut spec.labels);
             let service = Service::new(id.clone(), spec);
             one(Change::CreateService(Box::new(service)), Evidence::Service { id, tag })
         }
-        Wish::Scale { name, replicas } => {
+        UserRequest::Scale { name, replicas } => {
             view.find_service(name).ok().filter(|s| matches!(s.spec.mode, Mode::Replicated { .. }))?;
             update(name, &|spec| spec.mode = Mode::Replicated { replicas: most_replicas(spec).min(*replicas) })
         }
-        Wish::Image { name, image } => update(name, &|spec| {
+        UserRequest::Image { name, image } => update(name, &|spec| {
             // A job gets another job's image.
             let version = image.split_once(':').map_or("", |(_, version)| version);
             let image = if spec.mode.is_job() { format!("job:{version}") } else { image.clone() };
             spec.task.container.image = image;
         }),
-        Wish::Constrain { name, constraints } => update(name, &|spec| {
+        UserRequest::Constrain { name, constraints } => update(name, &|spec| {
             spec.task.placement = Some(Placement { constraints: constraints.clone(), ..Placement::default() });
         }),
-        Wish::Volume { name, action } => {
+        UserRequest::Volume { name, action } => {
             Some((action.admit(view, name, number, at)?, Evidence::Volume { name: name.clone() }))
         }
-        Wish::Rollback { name } => {
+        UserRequest::Rollback { name } => {
             let service = view.find_service(name).ok().filter(|s| s.previous_spec.is_some())?;
             let status = UpdateStatus {
                 state: UpdateState::RollbackStarted,
@@ -84,11 +90,11 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
             let batch = Batch::new(at, vec![change]).if_version(ObjectKey::Service(id.clone()), service.meta.version);
             Some((batch, Evidence::ServiceTouched { id }))
         }
-        Wish::Remove { name } => {
+        UserRequest::Remove { name } => {
             let id = view.find_service(name).ok()?.id.clone();
             one(Change::RemoveService { service_id: id.clone() }, Evidence::ServiceGone { id })
         }
-        Wish::Network { name } => {
+        UserRequest::Network { name } => {
             let id = NetworkId::from_bits(ids.next_id());
             // Small, so that addresses are soon reused.
             let third = name.bytes().last().unwrap_or_default();
@@ -98,34 +104,34 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
             let network = Network::new(id.clone(), spec);
             one(Change::CreateNetwork(Box::new(network)), Evidence::Network { id, there: true })
         }
-        Wish::RemoveNetwork { name } => {
+        UserRequest::RemoveNetwork { name } => {
             let id = view.find_network(name).ok()?.id.clone();
             one(Change::RemoveNetwork { network_id: id.clone() }, Evidence::Network { id, there: false })
         }
-        Wish::Availability { host, availability } => {
+        UserRequest::Availability { host, availability } => {
             update_node(node_of(view, *host)?, &|spec| spec.availability = *availability)
         }
-        Wish::Zone { host, zone } => update_node(node_of(view, *host)?, &|spec| {
+        UserRequest::Zone { host, zone } => update_node(node_of(view, *host)?, &|spec| {
             spec.labels.insert("zone".to_owned(), (*zone).to_owned());
         }),
-        Wish::Role { host, role } => {
+        UserRequest::Role { host, role } => {
             update_node(node_of(view, *host).filter(|n| n.spec.role != *role)?, &|spec| spec.role = *role)
         }
-        Wish::Join { host, node_id } => {
+        UserRequest::Join { host, node_id } => {
             let name = host.to_string();
             let node = membership::admit(view, node_id, Role::Worker, Availability::Active, &name, at)?;
             one(node, Evidence::NodeJoined { id: node_id.clone() })
         }
-        Wish::RemoveFormerNode { node } => {
+        UserRequest::RemoveFormerNode { node } => {
             let id = view.node(node)?.id.clone();
             one(Change::RemoveNode { node_id: id.clone() }, Evidence::NodeGone { id })
         }
-        Wish::RemoveNode { host, force } => {
+        UserRequest::RemoveNode { host, force } => {
             let node = node_of(view, *host).filter(|n| n.manager.is_none())?;
             let id = (*force || node.status.state != NodeState::Ready).then(|| node.id.clone())?;
             one(Change::RemoveNode { node_id: id.clone() }, Evidence::NodeGone { id })
         }
-        Wish::Secret { name } => {
+        UserRequest::Secret { name } => {
             let id = SecretId::from_bits(ids.next_id());
             let data = SecretBytes(tag.into_bytes());
             let secret = Secret {
@@ -139,38 +145,43 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
             };
             one(Change::CreateSecret(Box::new(secret)), Evidence::Secret { id })
         }
-        Wish::Rotate => {
+        UserRequest::Rotate => {
             let tokens = JoinTokens { worker: format!("SWMTKN-1-{tag}"), manager: format!("SWMTKN-1-m{tag}") };
             one(Change::SetJoinTokens(tokens.clone()), Evidence::Tokens { tokens })
         }
-        Wish::Route { name, label, value } => update(name, &|spec| {
+        UserRequest::Route { name, label, value } => update(name, &|spec| {
             let was_on_ingress = spec.is_on_ingress();
             spec.labels.insert((*label).to_owned(), value.clone());
             spec.task.force_update += u64::from(spec.is_on_ingress() && !was_on_ingress);
         }),
-        Wish::Label { name, label, value } => update(name, &|spec| {
+        UserRequest::Label { name, label, value } => update(name, &|spec| {
             spec.labels.remove(*label);
             spec.labels.extend(value.map(|value| ((*label).to_owned(), value.to_owned())));
         }),
-        Wish::RunNow { name } => {
+        UserRequest::RunNow { name } => {
             // A second request changes nothing, so it would leave no evidence.
             view.timetable(&view.find_service(name).ok()?.id).filter(|timetable| !timetable.is_requested)?;
             Some((admitted(view, &Intent::RunNow { reference: name.clone() }, at)?, Evidence::Automation))
         }
-        Wish::Promote { name } => {
+        UserRequest::Promote { name } => {
             Some((admitted(view, &Intent::PromoteCanary { reference: name.clone() }, at)?, Evidence::Automation))
         }
-        Wish::Token { name } => {
+        UserRequest::Token { name } => {
             let token = Token::new(access::Role::Admin, tag.clone(), at, None);
             let stored = view.in_stored_form(Batch::new(at, vec![view.put(Resource::new(name, token))])).ok()?;
             Some((stored, Evidence::ApiToken { digest: tag }))
         }
         // Readers see no difference, so the change of a secret is the evidence.
-        Wish::Convert => {
-            let (mut batch, evidence) = make(&Wish::Secret { name: format!("migrated{tag}") }, number, view, at, ids)?;
+        UserRequest::Convert => {
+            let (mut batch, evidence) =
+                make(&UserRequest::Secret { name: format!("migrated{tag}") }, number, view, at, ids)?;
             batch.changes.push(Change::Migrate);
             Some((batch.needing(skep_store::Format::NEWEST), evidence))
         }
-        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) | Wish::Stack(_) | Wish::Kubectl(_) => None,
+        UserRequest::Leave { .. }
+        | UserRequest::Place
+        | UserRequest::Backups(_)
+        | UserRequest::Stack(_)
+        | UserRequest::Kubectl(_) => None,
     }
 }

@@ -32,7 +32,7 @@ impl Invariant for TwoCopies {
 fn check_at_rest(view: &View, volume: &Stored<'_, Volume>) -> Holds {
     let (name, replication) = (volume.name, &volume.status.replication);
     let phase = replication.pair.as_ref().map(|pair| pair.phase);
-    let wanted = volume.status.home.node().and(replication.wish).map(|_| PairPhase::InSync);
+    let wanted = volume.status.home.node().and(replication.requested).map(|_| PairPhase::InSync);
     if phase != wanted || replication.conversion.is_some() {
         return Err(format!("{name} is in the phase {phase:?} and not {wanted:?}: {:?}", replication.problem));
     }

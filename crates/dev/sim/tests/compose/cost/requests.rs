@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use serde_json::json;
-use skep_access::{BlobKind, Intent, Selection, TargetAddress, TargetWish};
+use skep_access::{BlobKind, Intent, Selection, TargetAddress, TargetRequest};
 use skep_control::membership;
 use skep_model::backup::{BackupRun, MAX_VOLUMES_PER_RUN, Stage};
 use skep_model::inventory::{Inventory, MAX_REPORTED};
@@ -77,7 +77,7 @@ fn volumes_of_a_backup() {
         let compose = json!({"services": services, "volumes": named("v", count, |_| json!({}))});
         assert_eq!(swarm.deploy(&compose.to_string()), Outcome::Deployed);
         let address = TargetAddress { url: "/backups".into(), ..TargetAddress::default() };
-        let target = TargetWish { address, schedule: "off".into(), ..TargetWish::default() };
+        let target = TargetRequest { address, schedule: "off".into(), ..TargetRequest::default() };
         swarm.write(&Intent::SetBackupTarget(Box::new(target)), false);
         swarm.settle();
         (swarm, count)

@@ -173,12 +173,12 @@ async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
     let containers = survey.hosts.iter().zip(&plan.hosts).flat_map(|(found, host)| {
         found.containers.iter().filter(|container| host.containers.iter().any(|own| own == name(container)))
     });
-    let rehearsal = Request::Rehearse {
+    let dry_run_request = Request::DryRun {
         init: plan.init.clone(),
         objects: plan.objects.clone(),
         containers: containers.cloned().collect(),
     };
-    remarks.refusals.extend(run.manager().ask::<Vec<String>>(rehearsal).await?);
+    remarks.refusals.extend(run.manager().ask::<Vec<String>>(dry_run_request).await?);
     print(plan, &remarks.notes);
     fleet::refuse(&remarks.refusals)
 }

@@ -11,7 +11,7 @@ use super::lifecycle::{self, StopFlags};
 use crate::api::{Api, refusal};
 use crate::consent;
 use crate::stack::{path, removal, warn};
-use crate::volume::Sacrifice;
+use crate::volume::DestructiveCommand;
 
 #[derive(Args)]
 pub struct DownFlags {
@@ -72,7 +72,10 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
     }
     removal::remove(api, &stacks, false).await?;
     for volume in volumes {
-        consent::explain(&[format!("{volume}: {}", Sacrifice::Forget.submit(api, &volume, false).await?.join(" "))]);
+        consent::explain(&[format!(
+            "{volume}: {}",
+            DestructiveCommand::Forget.submit(api, &volume, false).await?.join(" ")
+        )]);
     }
     Ok(())
 }

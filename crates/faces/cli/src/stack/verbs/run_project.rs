@@ -44,7 +44,7 @@ impl Folder<'_> {
             Ok(project) => project,
             Err(error) => anyhow::bail!("{refusal}\nIt cannot run from this folder either: {error:#}"),
         };
-        let Some(service) = project.translation.wish.services.get(&name) else { return Err(refusal) };
+        let Some(service) = project.translation.requested.services.get(&name) else { return Err(refusal) };
         let needed = Vec::from_iter(service.gates.iter().filter_map(|gate| gate.service.get(self.stack.len() + 1..)));
         if is_first && !request.no_deps && !needed.is_empty() {
             Box::pin(self.deploy(&needed)).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use skep_access::{Chore, ChoreWish, Intent};
+use skep_access::{Chore, ChoreRequest, Intent};
 use skep_api::stack::ChoreReply;
 use skep_deployer::Purpose;
 use skep_model::stack::chores::RunRequest;
@@ -63,11 +63,15 @@ async fn write(door: Door, intent: Intent) -> Result<Json<ChoreReply>> {
 async fn perform(door: Door, chore: Chore, stack: String, query: Params) -> Result<Json<ChoreReply>> {
     let (services, no_deps) = (query.all("service").to_vec(), query.flag("no-deps"));
     let grace = query.number("t")?.map(Duration::from_secs);
-    write(door, Intent::Chore(ChoreWish { chore, stack, services, no_deps, grace })).await
+    write(door, Intent::Chore(ChoreRequest { chore, stack, services, no_deps, grace })).await
 }
 
-async fn run(door: Door, Path(stack): Path<String>, OwnJson(wish): OwnJson<RunRequest>) -> Result<Json<ChoreReply>> {
-    write(door, Intent::RunOnce { stack, wish: Box::new(wish) }).await
+async fn run(
+    door: Door,
+    Path(stack): Path<String>,
+    OwnJson(requested): OwnJson<RunRequest>,
+) -> Result<Json<ChoreReply>> {
+    write(door, Intent::RunOnce { stack, requested: Box::new(requested) }).await
 }
 
 async fn run_project(

@@ -187,7 +187,7 @@ async fn check(
         Ok(translation) => CheckReply {
             valid: true,
             problems: translation.warnings.into_iter().map(|warning| describe(warning, false)).collect(),
-            services: translation.wish.services.into_keys().collect(),
+            services: translation.requested.services.into_keys().collect(),
         },
         Err(error) => CheckReply { valid: false, problems: vec![describe(error, true)], services: Vec::new() },
     }))

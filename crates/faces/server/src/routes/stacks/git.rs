@@ -14,7 +14,7 @@ use skep_access::git::check_interval;
 use skep_api::stack::{DeployReply, GitRequest, Webhook};
 use skep_deployer::{Purpose, Ready, ask_to_look};
 use skep_model::secret::SecretBytes;
-use skep_model::stack::git::{DEFAULT_INTERVAL, GitAddress, GitIdentity, GitSource, GitWish};
+use skep_model::stack::git::{DEFAULT_INTERVAL, GitAddress, GitDeployRequest, GitIdentity, GitSource};
 use skep_model::stack::plan::StackPlan;
 use skep_node::node_error;
 
@@ -69,7 +69,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// A checked request. `following` is set if the stack is to follow the branch.
 struct Asked {
-    wish: GitWish,
+    requested: GitDeployRequest,
     following: Option<(Duration, GitIdentity)>,
 }
 
@@ -80,7 +80,7 @@ fn asked(door: &Door, request: GitRequest, query: &Params, headers: &HeaderMap) 
         seconds => Duration::from_secs(seconds),
     };
     check_interval(interval).map_err(node_error)?;
-    let wish = GitWish {
+    let requested = GitDeployRequest {
         address: GitAddress::parse(&request.url)?,
         credentials: SecretBytes(request.credentials.into()),
         env_file: SecretBytes(request.env_file.into()),
@@ -88,13 +88,19 @@ fn asked(door: &Door, request: GitRequest, query: &Params, headers: &HeaderMap) 
         options: options(query, headers)?,
     };
     let following = if request.watch { Some((interval, door.identity()?)) } else { None };
-    Ok(Asked { wish, following })
+    Ok(Asked { requested, following })
 }
 
-async fn prepare(state: &ServerState, door: &Door, name: &str, wish: &GitWish, purpose: Purpose) -> Result<Ready> {
+async fn prepare(
+    state: &ServerState,
+    door: &Door,
+    name: &str,
+    requested: &GitDeployRequest,
+    purpose: Purpose,
+) -> Result<Ready> {
     let author = door.author();
     let prepared =
-        state.stop().run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, wish, purpose));
+        state.stop().run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, requested, purpose));
     let stopped = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping");
     prepared.await.ok_or_else(stopped)?.map_err(|error| door.error(error))
 }
@@ -107,8 +113,8 @@ async fn plan(
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<StackPlan>> {
-    let Asked { wish, .. } = asked(&door, request, &query, &headers)?;
-    let ready = prepare(&state, &door, &name, &wish, Purpose::Plan).await?;
+    let Asked { requested, .. } = asked(&door, request, &query, &headers)?;
+    let ready = prepare(&state, &door, &name, &requested, Purpose::Plan).await?;
     plan_of(&state, &door, ready, &query).await.map(Json)
 }
 
@@ -120,8 +126,8 @@ async fn deploy(
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<DeployReply>> {
-    let Asked { wish, following } = asked(&door, request, &query, &headers)?;
-    let ready = prepare(&state, &door, &name, &wish, Purpose::Deploy).await?;
+    let Asked { requested, following } = asked(&door, request, &query, &headers)?;
+    let ready = prepare(&state, &door, &name, &requested, Purpose::Deploy).await?;
     door.check_again()?;
     let files = ready.files;
     let mut reply = submit(&state, &door, ready, &query).await?;
@@ -135,7 +141,7 @@ async fn deploy(
         let webhook = Webhook { path: format!("/skep/stacks/{name}/webhook"), secret: token::random() };
         SecretBytes(reply.webhook.insert(webhook).secret.clone().into())
     });
-    let source = Box::new(GitSource { wish, interval, identity, webhook_secret });
+    let source = Box::new(GitSource { requested, interval, identity, webhook_secret });
     door.write(Intent::Follow { stack: name, source, commit: reply.commit.clone(), files }).await.map_err(|error| {
         let text = format!("revision {} is wanted, but the stack does not follow the branch: {error}", reply.revision);
         ApiError::new(error.status, text)
@@ -151,11 +157,11 @@ async fn used_registries(
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<Vec<String>>> {
-    let Asked { wish, .. } = asked(&door, request, &query, &headers)?;
+    let Asked { requested, .. } = asked(&door, request, &query, &headers)?;
     let known = query.all("registry").iter().map(ToString::to_string).collect();
     state
         .deployer()
-        .used_registries(&door.author(), &name, &wish, known)
+        .used_registries(&door.author(), &name, &requested, known)
         .await
         .map(Json)
         .map_err(|error| door.error(error))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_model::error::sentence;
 use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::occupancy::{Entrant, KnownHomes, Occupants};
+use skep_model::volume::occupancy::{KnownHomes, Occupants, StartingContainer};
 use skep_os::locked;
 use tokio::sync::watch;
 
@@ -66,19 +66,19 @@ impl VolumeStore {
     }
 
     /// Records a container that starts, unless it would be a second writer.
-    pub(crate) fn admit(&self, container_id: &str, entrant: Entrant) -> Result<()> {
+    pub(crate) fn admit(&self, container_id: &str, starting_container: StartingContainer) -> Result<()> {
         let (homes, mut checked) = (self.homes(), Ok(()));
         self.change_occupants(|occupants| {
-            checked = occupants.check(&homes, &entrant);
-            checked.is_ok() && occupants.enter(&homes, container_id, entrant)
+            checked = occupants.check(&homes, &starting_container);
+            checked.is_ok() && occupants.enter(&homes, container_id, starting_container)
         });
         checked.map_err(VolumeError::Conflict)
     }
 
     /// Records a container that an earlier daemon started.
-    pub(crate) fn adopt_occupant(&self, container_id: &str, entrant: Entrant) {
+    pub(crate) fn adopt_occupant(&self, container_id: &str, starting_container: StartingContainer) {
         let homes = self.homes();
-        self.change_occupants(|occupants| occupants.enter(&homes, container_id, entrant));
+        self.change_occupants(|occupants| occupants.enter(&homes, container_id, starting_container));
     }
 
     pub(crate) fn release_occupant(&self, container_id: &str) {

@@ -36,7 +36,7 @@ use crate::request::Request;
 pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admitted) -> Result<Admitted> {
     let given_up = match intent {
         Intent::Deploy(deployment) => &deployment.consent.leave_data[..],
-        Intent::RollBackStack(wish) => &wish.consent.leave_data[..],
+        Intent::RollBackStack(requested) => &requested.consent.leave_data[..],
         // The swarm returns to the state before the update that has failed.
         Intent::RollBackFailedUpdate { .. } => return Ok(admitted),
         _ => &[],
@@ -45,7 +45,7 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
     let mut findings = Findings::new(&comparison, given_up);
     let loses_variables = match intent {
         Intent::Deploy(deployment) if !comparison.revisions.is_empty() => {
-            variables::check_unset(&deployment.wish, &mut findings)
+            variables::check_unset(&deployment.requested, &mut findings)
         }
         _ => false,
     };

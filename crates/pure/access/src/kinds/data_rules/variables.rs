@@ -6,7 +6,7 @@
 use skep_model::mask::secret_in_variable;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::Origin;
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 
 use super::comparison::{Comparison, stack_of};
 use super::findings::Findings;
@@ -78,9 +78,9 @@ fn check_defaults(
 }
 
 /// Returns whether the deploy loses any variable, with or without consent.
-pub(super) fn check_unset(wish: &StackWish, findings: &mut Findings<'_>) -> bool {
+pub(super) fn check_unset(requested: &StackRequest, findings: &mut Findings<'_>) -> bool {
     let (given_up, lost): (Vec<_>, Vec<_>) =
-        wish.lost_variables.iter().partition(|(name, _)| findings.has_flag_for(name));
+        requested.lost_variables.iter().partition(|(name, _)| findings.has_flag_for(name));
     findings.effects.extend(given_up.iter().map(|(name, _)| format!("The variable {name} loses its value.")));
     if !lost.is_empty() {
         let names = Vec::from_iter(lost.iter().map(|(name, origin)| format!("{name} (from {origin})"))).join(", ");
@@ -91,8 +91,8 @@ pub(super) fn check_unset(wish: &StackWish, findings: &mut Findings<'_>) -> bool
             "nothing was deployed, because the services would lose variables that the last deploy had: {names}.\nBring \
              them along, or let the stack keep them for every clone: skep env set -p {} {values}\nTo go on with \
              their defaults or empty, add: {flags}",
-            wish.name
+            requested.name
         ));
     }
-    !wish.lost_variables.is_empty()
+    !requested.lost_variables.is_empty()
 }

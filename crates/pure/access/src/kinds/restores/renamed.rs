@@ -7,7 +7,7 @@ use skep_model::volume::Volume;
 use skep_store::View;
 
 use crate::facts::Listing;
-use crate::intent::RestoreWish;
+use crate::intent::VolumeRestoreRequest;
 use crate::kinds::transfers::former_names::former_names;
 use crate::selection::Selection;
 
@@ -20,10 +20,10 @@ pub(super) struct Renamed {
 
 impl Renamed {
     /// A former name that the user has typed keeps its snapshots. A path is read from the volume's own repository.
-    pub(super) fn of(view: &View, wish: &RestoreWish, listings: &[Listing]) -> Self {
-        let is_typed = |name: &str| matches!(&wish.selection, Selection::Volumes(names) if names.contains(name));
+    pub(super) fn of(view: &View, requested: &VolumeRestoreRequest, listings: &[Listing]) -> Self {
+        let is_typed = |name: &str| matches!(&requested.selection, Selection::Volumes(names) if names.contains(name));
         let mut present_names = BTreeMap::new();
-        for volume in view.all::<Volume>().filter(|it| it.status.home.node().is_some() && wish.path.is_empty()) {
+        for volume in view.all::<Volume>().filter(|it| it.status.home.node().is_some() && requested.path.is_empty()) {
             let formers = former_names(view, volume.name).into_iter().filter(|former| !is_typed(former));
             present_names.extend(formers.map(|former| (former, volume.name)));
         }

@@ -23,36 +23,36 @@ use super::steps::guard;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageQuery};
-use crate::intent::{Chore, ChoreWish};
+use crate::intent::{Chore, ChoreRequest};
 use crate::request::Request;
 
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
 /// The reply has the services that the chore concerns.
-pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted> {
-    let present = open(request, &wish.stack)?;
-    if wish.chore == Chore::Stop
-        && let Some(removals) = named_runs(request.view, wish)
+pub(crate) fn admit(request: &Request<'_>, requested: &ChoreRequest) -> Result<Admitted> {
+    let present = open(request, &requested.stack)?;
+    if requested.chore == Chore::Stop
+        && let Some(removals) = named_runs(request.view, requested)
     {
         return Ok(request.admit(removals));
     }
     // Interrupting it would leave half of a release, or end a migration.
     let is_busy = present.stored.as_ref().is_some_and(|stored| stored.spec.is_busy(stored.status));
-    if is_busy && matches!(wish.chore, Chore::Stop | Chore::Restart) {
+    if is_busy && matches!(requested.chore, Chore::Stop | Chore::Restart) {
         let stack = present.name;
         return Err(conflict(format!("a deploy of {stack} is under way: wait for its end, or run `skep rollback`")));
     }
     let content = present.found();
-    let mut names = full_names(&wish.stack, &content, &wish.services)?;
-    match wish.chore {
+    let mut names = full_names(&requested.stack, &content, &requested.services)?;
+    match requested.chore {
         Chore::Start => names = content.with_dependencies(names),
-        Chore::Restart if !wish.no_deps => add_followers(&content, &mut names),
+        Chore::Restart if !requested.no_deps => add_followers(&content, &mut names),
         Chore::Restart | Chore::Stop | Chore::Pull => {}
     }
     let mut services = Vec::from_iter(names.iter().filter_map(|name| present.live.get(name.as_str()).copied()));
     let mut warnings = Vec::new();
-    let is_typed = |service: &Service| wish.services.iter().any(|typed| typed == service.spec.short_name());
-    let is_left_alone = |service: &Service| match wish.chore {
+    let is_typed = |service: &Service| requested.services.iter().any(|typed| typed == service.spec.short_name());
+    let is_left_alone = |service: &Service| match requested.chore {
         Chore::Pull => false,
         Chore::Restart if is_typed(service) && has_ended_unusually(request.view, service) => false,
         Chore::Restart | Chore::Start | Chore::Stop => runs_once(request.view, service),
@@ -63,10 +63,10 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
             warnings.push(format!("{name} runs only once, so it is left as it is: `skep run {name}` repeats it"));
         }
     }
-    if matches!(wish.chore, Chore::Start | Chore::Restart) {
+    if matches!(requested.chore, Chore::Start | Chore::Restart) {
         warnings.extend(services.iter().filter_map(|service| without_replicas(request.view, service)));
     }
-    let (action, changes) = match wish.chore {
+    let (action, changes) = match requested.chore {
         Chore::Stop => {
             warnings.extend(left_running(&present, &content, &names));
             ("stack.stop", stop(&present, &content, &services))
@@ -78,14 +78,14 @@ pub(crate) fn admit(request: &Request<'_>, wish: &ChoreWish) -> Result<Admitted>
             ("stack.pull", remember_pull(&present, &services)?)
         }
     };
-    let subject = [std::slice::from_ref(&wish.stack), &wish.services].concat().join(" ");
+    let subject = [std::slice::from_ref(&requested.stack), &requested.services].concat().join(" ");
     let mut admitted = request.admit_as(action, subject, changes);
-    if let Some(preview) = request.view.get::<Preview>(&wish.stack).filter(|_| wish.chore == Chore::Stop) {
+    if let Some(preview) = request.view.get::<Preview>(&requested.stack).filter(|_| requested.chore == Chore::Stop) {
         // No request wakes what a user has stopped.
         let sleepers = preview.status - &services.iter().map(|service| service.id.clone()).collect();
         admitted.batch.changes.push(request.view.put(preview.with_status(sleepers)));
     }
-    admitted.batch.changes.extend(grace_periods(request.view, wish, &services)?);
+    admitted.batch.changes.extend(grace_periods(request.view, requested, &services)?);
     guard(request.view, &mut admitted.batch, services.iter().map(|service| ObjectKey::Service(service.id.clone())));
     admitted.reply.services = services.iter().map(|service| service.spec.name.clone()).collect();
     edits::note(request.view, admitted.warning(warnings))
@@ -102,9 +102,9 @@ pub(super) fn open<'a>(request: &Request<'a>, stack: &'a str) -> Result<Present<
     Ok(present)
 }
 
-fn grace_periods(view: &View, wish: &ChoreWish, services: &[&Service]) -> Result<Vec<Change>> {
-    let Some(grace) = wish.grace else { return Ok(Vec::new()) };
-    if grace > MAX_GRACE || !matches!(wish.chore, Chore::Stop | Chore::Restart) {
+fn grace_periods(view: &View, requested: &ChoreRequest, services: &[&Service]) -> Result<Vec<Change>> {
+    let Some(grace) = requested.grace else { return Ok(Vec::new()) };
+    if grace > MAX_GRACE || !matches!(requested.chore, Chore::Stop | Chore::Restart) {
         return Err(Denied::BadRequest("only a stop or a restart has a timeout, of at most a day".to_owned()));
     }
     let tasks =
@@ -112,14 +112,14 @@ fn grace_periods(view: &View, wish: &ChoreWish, services: &[&Service]) -> Result
     Ok(tasks.map(|task| Change::SetTaskGrace { task_id: task.id.clone(), grace }).collect())
 }
 
-/// Returns their removals, if the wish names only one-off runs.
-fn named_runs(view: &View, wish: &ChoreWish) -> Option<Vec<Change>> {
+/// Returns their removals, if the request names only one-off runs.
+fn named_runs(view: &View, requested: &ChoreRequest) -> Option<Vec<Change>> {
     let removal = |typed: &String| {
-        let mut runs = view.services_and_runs_of(&wish.stack).filter(|run| view.one_off_run(&run.id).is_some());
+        let mut runs = view.services_and_runs_of(&requested.stack).filter(|run| view.one_off_run(&run.id).is_some());
         let run = runs.find(|run| run.spec.name == *typed || run.spec.short_name() == typed)?;
         Some(Change::RemoveService { service_id: run.id.clone() })
     };
-    BTreeSet::from_iter(&wish.services)
+    BTreeSet::from_iter(&requested.services)
         .into_iter()
         .map(removal)
         .collect::<Option<Vec<_>>>()

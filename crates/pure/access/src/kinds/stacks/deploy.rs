@@ -8,7 +8,7 @@ use skep_model::secret::VersionOrigin;
 use skep_model::service::ServiceSpec;
 use skep_model::shipped::{Archive, Shipped};
 use skep_model::stack::plan::DataPlan;
-use skep_model::stack::wish::{ArchiveWish, ServiceWish, StackWish};
+use skep_model::stack::request::{ArchiveRequest, ServiceRequest, StackRequest};
 use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
@@ -33,7 +33,7 @@ use crate::request::Request;
 /// Limit of the networks, secrets, configs and mounted files of one stack, together.
 const MAX_OBJECTS: usize = 2000;
 
-/// The versions that have the content of the stack's files, by the names in the wish.
+/// The versions that have the content of the stack's files, by the names in the request.
 #[derive(Default)]
 struct Versions<'a> {
     secrets: BTreeMap<&'a str, BlobId>,
@@ -43,29 +43,31 @@ struct Versions<'a> {
 
 pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<Admitted> {
     let view = request.view;
-    let Some(preview) = view.as_preview(&deployment.wish.name) else { return admit(request, deployment, Vec::new()) };
+    let Some(preview) = view.as_preview(&deployment.requested.name) else {
+        return admit(request, deployment, Vec::new());
+    };
     may_change_stack(view, request.caller, preview.stack)?;
     let creation = previews::records::creation(view, preview)?;
     let mut adapted = deployment.clone();
     let mut warnings = Vec::new();
-    for wish in adapted.with_old_variables.iter_mut().chain([&mut adapted.wish]) {
-        warnings = previews::services::adapt(view, preview, wish)?;
+    for requested in adapted.with_old_variables.iter_mut().chain([&mut adapted.requested]) {
+        warnings = previews::services::adapt(view, preview, requested)?;
     }
     Ok(admit(request, &adapted, creation)?.warning(warnings))
 }
 
 /// `beside` has changes for the batch with the revision.
 fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) -> Result<Admitted> {
-    let wish = &deployment.wish;
-    let present = Present::open(request, &wish.name, &deployment.basis)?;
-    check_limits(wish)?;
+    let requested = &deployment.requested;
+    let present = Present::open(request, &requested.name, &deployment.basis)?;
+    check_limits(requested)?;
     variables::check_are_current(request.view, deployment)?;
     let Assembled { mut content, mut effects, pins, mut steps, mut warnings } =
-        assemble(request, &present, deployment, wish)?;
+        assemble(request, &present, deployment, requested)?;
     if let Some(run) = &deployment.run {
-        check_external_volumes(request.view, wish)?;
+        check_external_volumes(request.view, requested)?;
         pins.require_all()?;
-        return super::undeployed_run::create(request, wish, run, &content, steps);
+        return super::undeployed_run::create(request, requested, run, &content, steps);
     }
     let changes_variables = deployment.with_old_variables.is_some();
     let chosen = match &deployment.with_old_variables {
@@ -87,10 +89,10 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
             "{name} has a schedule, so a deploy does not run it, and no service can wait for its completion"
         )));
     }
-    check_external_volumes(request.view, wish)?;
+    check_external_volumes(request.view, requested)?;
     pins.require_all()?;
-    let data_step = match request.view.as_preview(&wish.name) {
-        Some(preview) => previews::backup::first_data(request.view, preview, wish, &content, &mut effects),
+    let data_step = match request.view.as_preview(&requested.name) {
+        Some(preview) => previews::backup::first_data(request.view, preview, requested, &content, &mut effects),
         None => major_versions::plan(request, &present, &content, deployment.consent.is_confirmed, &mut effects)?
             .unwrap_or_else(|| revisions::backup_unless(request.view, deployment.consent.no_backup)),
     };
@@ -118,7 +120,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         origin: deployment.origin.clone(),
         author: &deployment.author,
         content,
-        source: &wish.source,
+        source: &requested.source,
         takes_back_writers: deployment.takes_back_writers,
         data_step,
     };
@@ -134,7 +136,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     Ok(Admitted { batch: if has_dump { batch.needing(Format::FOURTH) } else { batch }, ..admitted })
 }
 
-/// All services of a wish, with the uploads that they need.
+/// All services of a request, with the uploads that they need.
 struct Assembled<'a> {
     content: Content,
     effects: DataPlan,
@@ -147,42 +149,42 @@ fn assemble<'a>(
     request: &Request<'a>,
     present: &Present<'_>,
     deployment: &'a Deployment,
-    wish: &StackWish,
+    requested: &StackRequest,
 ) -> Result<Assembled<'a>> {
-    let attached = wish.services.values().flat_map(|service| service.spec.networks());
-    let own = wish.networks.iter().map(|network| &network.name);
+    let attached = requested.services.values().flat_map(|service| service.spec.networks());
+    let own = requested.networks.iter().map(|network| &network.name);
     look_for_local_networks(request, &mut own.chain(attached.map(|attachment| &attachment.target)))?;
 
     let mut uploads = Uploads::new(request, present);
-    if wish.source.variables != deployment.wish.source.variables {
+    if requested.source.variables != deployment.requested.source.variables {
         uploads.use_other_ids();
     }
     let mut content = Content::default();
-    for network in &wish.networks {
+    for network in &requested.networks {
         let uploaded = uploads.network(network, &deployment.default_network_options);
         content.networks.extend([uploaded.map_err(|denied| denied.about("network", &network.name))?]);
     }
-    let versions = upload_blobs(&mut uploads, wish)?;
+    let versions = upload_blobs(&mut uploads, requested)?;
     let after = uploads.view_after()?;
     let on_uploaded = Request { view: &after, ..*request };
 
     let base = present.base();
     let mut pins = Pins::new(deployment, request.view, request.facts);
-    for (name, service) in members::sources_first(wish) {
+    for (name, service) in members::sources_first(requested) {
         let contents = [&*base].into_iter().chain(present.good.map(|good| &good.content));
         let earlier = Vec::from_iter(contents.filter_map(|content| members::earlier_entry(content, name, service)));
         let earlier = Vec::from_iter(earlier.iter().map(AsRef::as_ref));
         let entry = pins.pin(service, &earlier).and_then(|pin| {
             let mut spec = with_blobs(&after, &versions, service)?;
             spec.name.clone_from(name);
-            spec.labels.insert(STACK_LABEL.to_owned(), wish.name.clone());
+            spec.labels.insert(STACK_LABEL.to_owned(), requested.name.clone());
             spec.task.container.image = pin.image;
             spec.task.container.pull_auth = pin.credentials;
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
             major_versions::keep_folder(request.facts, &earlier, &mut spec.task.container);
-            volumes::add_of_image(&mut spec, &wish.name, &pin.volumes);
+            volumes::add_of_image(&mut spec, &requested.name, &pin.volumes);
             let declared_replicas = replicas(&spec);
             Ok(StackService {
                 spec,
@@ -195,10 +197,10 @@ fn assemble<'a>(
         });
         content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);
     }
-    members::join(wish, &mut content)?;
+    members::join(requested, &mut content)?;
     let effects = data::check_files(request, present, deployment, &mut content)?;
     let scaled = selection::scale(deployment, &mut content)?;
-    order::choose(wish, &mut content);
+    order::choose(requested, &mut content);
     for (name, entry) in &mut content.services {
         uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
         let admitted =
@@ -211,11 +213,11 @@ fn assemble<'a>(
     Ok(Assembled { content, effects, pins, steps: uploads.steps, warnings: uploads.warnings })
 }
 
-fn check_limits(wish: &StackWish) -> Result<()> {
-    let name = &wish.name;
-    let services = wish.services.len();
-    let files: usize = wish.services.values().map(|service| service.files.len()).sum();
-    let objects = wish.networks.len() + wish.secrets.len() + wish.configs.len() + files;
+fn check_limits(requested: &StackRequest) -> Result<()> {
+    let name = &requested.name;
+    let services = requested.services.len();
+    let files: usize = requested.services.values().map(|service| service.files.len()).sum();
+    let objects = requested.networks.len() + requested.secrets.len() + requested.configs.len() + files;
     let problem = if services == 0 {
         format!("has no services; `skep down -p {name}` removes a stack")
     } else if services > MAX_SERVICES {
@@ -229,7 +231,7 @@ fn check_limits(wish: &StackWish) -> Result<()> {
 }
 
 /// A mistyped name would start a database on an empty volume. A node whose report is missing or cut may have any.
-fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
+fn check_external_volumes(view: &View, requested: &StackRequest) -> Result<()> {
     let may_have = |node: &NodeId, name: &str| {
         let volumes = view.get::<HostVolumes>(node.as_str()).map(|report| &report.spec.volumes);
         volumes.is_none_or(|volumes| volumes.len() >= MAX_REPORTED || volumes.contains_key(name))
@@ -237,7 +239,7 @@ fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
     // The record of a removed volume stays for as long as its data is set aside.
     let is_recorded = |name: &str| view.get::<Volume>(name).is_some_and(|volume| volume.status.home != Home::Unused);
     let may_exist = |name: &str| is_recorded(name) || view.nodes().any(|node| may_have(&node.id, name));
-    let Some(name) = wish.external_volumes.iter().find(|name| !may_exist(name)) else { return Ok(()) };
+    let Some(name) = requested.external_volumes.iter().find(|name| !may_exist(name)) else { return Ok(()) };
     if view.all::<HostVolumes>().any(|report| report.spec.set_aside_of(name).next().is_some()) {
         return Err(Denied::BadRequest(format!(
             "the external volume {name} was removed: bring it back with `skep volume undo {name}`, or run `docker \
@@ -249,11 +251,11 @@ fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
     )))
 }
 
-fn upload_blobs<'a>(uploads: &mut Uploads<'_>, wish: &'a StackWish) -> Result<Versions<'a>> {
+fn upload_blobs<'a>(uploads: &mut Uploads<'_>, requested: &'a StackRequest) -> Result<Versions<'a>> {
     let mut versions = Versions::default();
     let tables = [
-        (BlobKind::Secret, &wish.secrets, &mut versions.secrets),
-        (BlobKind::Config, &wish.configs, &mut versions.configs),
+        (BlobKind::Secret, &requested.secrets, &mut versions.secrets),
+        (BlobKind::Config, &requested.configs, &mut versions.configs),
     ];
     for (kind, blobs, ids) in tables {
         for (name, blob) in blobs {
@@ -269,9 +271,9 @@ fn upload_blobs<'a>(uploads: &mut Uploads<'_>, wish: &'a StackWish) -> Result<Ve
             ids.insert(name.as_str(), uploads.blob(&new).map_err(|denied| denied.about(kind.noun(), name))?);
         }
     }
-    for files in wish.services.values().flat_map(|service| &service.files) {
+    for files in requested.services.values().flat_map(|service| &service.files) {
         let name = files.name.as_str();
-        if let ArchiveWish::Bytes(data) = &files.archive
+        if let ArchiveRequest::Bytes(data) = &files.archive
             && !versions.shipped.contains_key(name)
         {
             let labels = &Labels::new();
@@ -289,12 +291,12 @@ fn upload_blobs<'a>(uploads: &mut Uploads<'_>, wish: &'a StackWish) -> Result<Ve
     Ok(versions)
 }
 
-/// Returns the wished spec with its secrets, configs and shipped files. `view` has the uploads.
-fn with_blobs(view: &View, versions: &Versions<'_>, wish: &ServiceWish) -> Result<ServiceSpec> {
-    let mut spec = wish.spec.clone();
+/// Returns the requested spec with its secrets, configs and shipped files. `view` has the uploads.
+fn with_blobs(view: &View, versions: &Versions<'_>, requested: &ServiceRequest) -> Result<ServiceSpec> {
+    let mut spec = requested.spec.clone();
     let container = &mut spec.task.container;
-    let secrets = wish.secrets.iter().map(|used| (BlobKind::Secret, &versions.secrets, used));
-    let configs = wish.configs.iter().map(|used| (BlobKind::Config, &versions.configs, used));
+    let secrets = requested.secrets.iter().map(|used| (BlobKind::Secret, &versions.secrets, used));
+    let configs = requested.configs.iter().map(|used| (BlobKind::Config, &versions.configs, used));
     for (kind, own, (name, file)) in secrets.chain(configs) {
         let blob = match own.get(name.as_str()) {
             Some(id) => StoredBlob::find(view, kind, id.as_str())?,
@@ -308,10 +310,10 @@ fn with_blobs(view: &View, versions: &Versions<'_>, wish: &ServiceWish) -> Resul
             BlobId::Config(config_id) => container.configs.push(ConfigReference { config_id, config_name: name, file }),
         }
     }
-    for files in &wish.files {
+    for files in &requested.files {
         let archive = match (&files.archive, versions.shipped.get(files.name.as_str())) {
-            (ArchiveWish::Layer(id), _) => Archive::Image(id.clone()),
-            (ArchiveWish::Bytes(_), id) => {
+            (ArchiveRequest::Layer(id), _) => Archive::Image(id.clone()),
+            (ArchiveRequest::Bytes(_), id) => {
                 let config = view.find_config(id.map_or(&files.name, |id| id.as_str()))?;
                 Archive::Config { id: config.id.clone(), name: config.plain_name().to_owned() }
             }

@@ -9,7 +9,7 @@ use skep_model::stack::chores::PulledTags;
 
 use skep_model::node::normal_architecture;
 use skep_model::stack::StackService;
-use skep_model::stack::wish::{Built, Pull, ServiceWish};
+use skep_model::stack::request::{Built, Pull, ServiceRequest};
 use skep_model::task::{ContainerSpec, Platform, TaskSpec};
 use skep_model::volume::database;
 use skep_store::View;
@@ -76,18 +76,19 @@ impl<'a> Pins<'a> {
 
     /// `earlier` has the service's entries whose pins may be kept, the best first. While a lookup is lacking, the
     /// result is good only to check the caller's rights.
-    pub(super) fn pin(&mut self, wish: &ServiceWish, earlier: &[&StackService]) -> Result<Pin> {
-        let named = &wish.spec.task.container.image;
+    pub(super) fn pin(&mut self, requested: &ServiceRequest, earlier: &[&StackService]) -> Result<Pin> {
+        let named = &requested.spec.task.container.image;
         let invalid = |reason: &dyn std::fmt::Display| Denied::BadRequest(format!("the image {named:?}: {reason}"));
         let mut image: Reference = named.parse().map_err(|error| invalid(&error))?;
         let sent = self.deployment.credentials.get(&image.domain).cloned();
         // Inherited credentials would also open the images that the service mounts.
-        let may_inherit = wish.spec.task.container.named_images().count() == 1;
+        let may_inherit = requested.spec.task.container.named_images().count() == 1;
         let inherited = earlier
             .iter()
             .filter(|_| may_inherit)
             .find_map(|entry| credentials_for(&image, &entry.spec.task.container));
-        let credentials = sent.or_else(|| self.view.registry_login(&self.deployment.wish.name, &image)).or(inherited);
+        let credentials =
+            sent.or_else(|| self.view.registry_login(&self.deployment.requested.name, &image)).or(inherited);
         let kept = |entry: &StackService| Pin {
             declared: entry.declared_image.clone(),
             image: entry.spec.task.container.image.clone(),
@@ -100,7 +101,7 @@ impl<'a> Pins<'a> {
             volumes: Vec::new(),
             credentials: credentials.clone(),
         };
-        match &wish.built {
+        match &requested.built {
             Some(Built::Image(ids)) if ids.split(',').all(is_digest) => {
                 image.digest = ids.split(',').next().map(str::to_owned)
             }
@@ -121,10 +122,10 @@ impl<'a> Pins<'a> {
         };
         let last = earlier.iter().find(is_same).map(|entry| Pin { declared: declared.clone(), ..kept(entry) });
         let last = match last {
-            Some(last) if !self.may_have_moved(wish, &image) => return Ok(self.with_volumes(wish, last)),
+            Some(last) if !self.may_have_moved(requested, &image) => return Ok(self.with_volumes(requested, last)),
             last => last,
         };
-        let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
+        let query = ImageQuery { image, is_on_nodes: requested.pull == Pull::Never || requested.built.is_some() };
         Ok(match self.look_up(query, credentials.as_ref())? {
             Some((image, volumes)) => Pin { declared, image, volumes, credentials },
             None => last.unwrap_or_else(|| unpinned(declared)),
@@ -132,10 +133,10 @@ impl<'a> Pins<'a> {
     }
 
     /// A pin that comes from `docker stack deploy` lacks the image's `VOLUME`s. A database must not do without them.
-    fn with_volumes(&mut self, wish: &ServiceWish, pin: Pin) -> Pin {
-        let is_needed = pin.volumes.is_empty() && database::unkept_folder(&wish.spec.task.container).is_some();
+    fn with_volumes(&mut self, requested: &ServiceRequest, pin: Pin) -> Pin {
+        let is_needed = pin.volumes.is_empty() && database::unkept_folder(&requested.spec.task.container).is_some();
         let Some(image) = pin.image.parse().ok().filter(|_| is_needed) else { return pin };
-        let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
+        let query = ImageQuery { image, is_on_nodes: requested.pull == Pull::Never || requested.built.is_some() };
         // The task runs already, so a registry that does not answer is no reason to refuse the deploy.
         let found = self.look_up(query, pin.credentials.as_ref()).ok().flatten();
         Pin { volumes: found.map(|(_, volumes)| volumes).unwrap_or_default(), ..pin }
@@ -144,7 +145,7 @@ impl<'a> Pins<'a> {
     /// Pins the images that a container mounts, by the same rules. Call it once the container has its own pin.
     pub(super) fn pin_mounts(
         &mut self,
-        wish: &ServiceWish,
+        requested: &ServiceRequest,
         earlier: &[&StackService],
         container: &mut ContainerSpec,
     ) -> Result<()> {
@@ -159,8 +160,8 @@ impl<'a> Pins<'a> {
             };
             let mut mounted = earlier.iter().flat_map(|entry| entry.spec.task.container.named_images().skip(1));
             let last = mounted.find(|pin| pin.parse().is_ok_and(is_same));
-            let found = if last.is_none() || self.may_have_moved(wish, &image) {
-                let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never };
+            let found = if last.is_none() || self.may_have_moved(requested, &image) {
+                let query = ImageQuery { image, is_on_nodes: requested.pull == Pull::Never };
                 self.look_up(query, container.credentials_for(source))?
             } else {
                 None
@@ -174,7 +175,7 @@ impl<'a> Pins<'a> {
     /// Keeps the tasks on nodes that can run their image. Call it once the container has its pin.
     pub(super) fn fit_architectures(
         &mut self,
-        wish: &ServiceWish,
+        requested: &ServiceRequest,
         earlier: &[&StackService],
         task: &mut TaskSpec,
     ) -> Result<()> {
@@ -191,10 +192,10 @@ impl<'a> Pins<'a> {
         // A deploy with `--no-build` reuses the last build, and must keep its platforms.
         let keeps_last_build = last.is_some() && pinned.domain == crate::images::DOMAIN;
         let mut images = BTreeMap::new();
-        match &wish.built {
+        match &requested.built {
             Some(Built::Image(ids)) if last.is_none() || is_mixed => {
                 for id in ids.split(',') {
-                    let named = wish.spec.task.container.image.parse().unwrap_or_else(|_| pinned.clone());
+                    let named = requested.spec.task.container.image.parse().unwrap_or_else(|_| pinned.clone());
                     let image = Reference { digest: Some(id.to_owned()), ..named };
                     images.extend(self.by_architecture(ImageQuery { image, is_on_nodes: true }, None)?);
                 }
@@ -202,7 +203,7 @@ impl<'a> Pins<'a> {
             Some(_) => {}
             None if keeps_last_build => {}
             None if is_mixed => {
-                let query = ImageQuery { image: pinned, is_on_nodes: wish.pull == Pull::Never };
+                let query = ImageQuery { image: pinned, is_on_nodes: requested.pull == Pull::Never };
                 // A pinned image needs no registry. Without an answer the last platforms stay.
                 images = self.by_architecture(query, task.container.pull_auth.as_ref()).unwrap_or_default();
                 if of_nodes.iter().all(|architecture| images.contains_key(architecture)) {
@@ -221,7 +222,7 @@ impl<'a> Pins<'a> {
                 last.container.builds().map(|(architecture, image)| (architecture.to_owned(), image.to_owned())),
             );
         }
-        if (wish.built.is_some() || keeps_last_build) && images.len() > 1 {
+        if (requested.built.is_some() || keeps_last_build) && images.len() > 1 {
             task.container.extras.get_or_insert_default().builds = images;
         }
         let has_one = task.placement.as_ref().is_some_and(|placement| placement.platforms.len() == 1);
@@ -245,12 +246,12 @@ impl<'a> Pins<'a> {
             .collect())
     }
 
-    fn may_have_moved(&self, wish: &ServiceWish, image: &Reference) -> bool {
-        let pulled = self.view.get::<PulledTags>(&self.deployment.wish.name);
-        let service = wish.member_of.as_ref().unwrap_or(&wish.spec.name);
+    fn may_have_moved(&self, requested: &ServiceRequest, image: &Reference) -> bool {
+        let pulled = self.view.get::<PulledTags>(&self.deployment.requested.name);
+        let service = requested.member_of.as_ref().unwrap_or(&requested.spec.name);
         let is_pulled = pulled.is_some_and(|pulled| pulled.spec.services.contains(service));
         let is_release = self.deployment.with_old_variables.is_none();
-        is_release && image.digest.is_none() && (self.deployment.pull || is_pulled || wish.pull != Pull::IfChanged)
+        is_release && image.digest.is_none() && (self.deployment.pull || is_pulled || requested.pull != Pull::IfChanged)
     }
 
     /// Returns the pinned name and the paths of the image's `VOLUME`s, or `None` while the facts lack them.

@@ -31,13 +31,13 @@ pub(super) fn keep(base: &StackService, entry: &mut StackService) -> Vec<String>
     let mut warnings = Vec::new();
     for (key, declared) in &base.declared_labels {
         let Some(value) = base.spec.labels.get(key) else { continue };
-        let wished = entry.spec.labels.get(key);
-        if wished == declared.as_ref() {
+        let asked_for = entry.spec.labels.get(key);
+        if asked_for == declared.as_ref() {
             entry.spec.labels.insert(key.clone(), value.clone());
             entry.declared_labels.insert(key.clone(), declared.clone());
             warnings
                 .push(format!("{name} keeps the label {key}={value}, which was set by hand: write it into the file"));
-        } else if wished != Some(value) {
+        } else if asked_for != Some(value) {
             warnings
                 .push(format!("{name} loses the label {key}={value}, which was set by hand: the file has changed it"));
         }

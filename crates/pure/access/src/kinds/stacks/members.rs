@@ -9,33 +9,37 @@ use skep_model::extras::volumes;
 use skep_model::lifecycle::ContainerRole;
 use skep_model::pod::labels::{INIT, SIDECARS};
 use skep_model::service::ServiceSpec;
-use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::request::{ServiceRequest, StackRequest};
 use skep_model::stack::{Content, StackService};
 use skep_model::task::PodMember;
 
 use crate::denied::{Denied, Result};
 use crate::kinds::pods;
 
-/// Returns the wished service as an earlier revision had it, for the pin of its image.
-pub(super) fn earlier_entry<'a>(content: &'a Content, name: &str, wish: &ServiceWish) -> Option<Cow<'a, StackService>> {
+/// Returns the requested service as an earlier revision had it, for the pin of its image.
+pub(super) fn earlier_entry<'a>(
+    content: &'a Content,
+    name: &str,
+    requested: &ServiceRequest,
+) -> Option<Cow<'a, StackService>> {
     content.services.get(name).map(Cow::Borrowed).or_else(|| {
-        let main = &content.services.get(wish.member_of.as_ref()?)?.spec;
-        let member = main.task.member(wish.spec.short_name())?;
+        let main = &content.services.get(requested.member_of.as_ref()?)?.spec;
+        let member = main.task.member(requested.spec.short_name())?;
         let declared_image = member.declared_image.clone()?;
         Some(Cow::Owned(StackService { spec: main.with_only(member), declared_image, ..StackService::default() }))
     })
 }
 
 /// A service's `volumes_from` includes those of its sources, so it is longer than theirs.
-pub(super) fn sources_first(wish: &StackWish) -> Vec<(&String, &ServiceWish)> {
-    let mut services = Vec::from_iter(&wish.services);
+pub(super) fn sources_first(requested: &StackRequest) -> Vec<(&String, &ServiceRequest)> {
+    let mut services = Vec::from_iter(&requested.services);
     services.sort_by_key(|(_, service)| service.volumes_from.len());
     services
 }
 
 /// Mounts the volumes that the images of other services declare. `content` has these services.
-pub(super) fn inherit_volumes(spec: &mut ServiceSpec, wish: &ServiceWish, content: &Content) {
-    for from in &wish.volumes_from {
+pub(super) fn inherit_volumes(spec: &mut ServiceSpec, requested: &ServiceRequest, content: &Content) {
+    for from in &requested.volumes_from {
         let Some(source) = content.services.get(&from.service).map(|entry| &entry.spec) else { continue };
         for mount in source.task.mounts().filter(|mount| volumes::is_of_image(source, mount)) {
             if !volumes::is_mounted(&spec.task.container, &mount.target) {
@@ -46,8 +50,8 @@ pub(super) fn inherit_volumes(spec: &mut ServiceSpec, wish: &ServiceWish, conten
 }
 
 /// Moves the members of Compose's keys into their pods, and copies the templates that labels name.
-pub(super) fn join(wish: &StackWish, content: &mut Content) -> Result<()> {
-    let members = wish.services.iter().filter_map(|(name, service)| Some((name, service.member_of.as_ref()?)));
+pub(super) fn join(requested: &StackRequest, content: &mut Content) -> Result<()> {
+    let members = requested.services.iter().filter_map(|(name, service)| Some((name, service.member_of.as_ref()?)));
     for (name, main) in members {
         let Some(mut entry) = content.services.remove(name) else { continue };
         pods::add_labelled(&mut entry.spec, &|_, _| Ok(None)).map_err(|denied| denied.about("service", name))?;
@@ -61,7 +65,7 @@ pub(super) fn join(wish: &StackWish, content: &mut Content) -> Result<()> {
         main.spec.pod_mut().members.push(member);
     }
     // Templates come first, so that their copies have their probes.
-    let mut order = Vec::from_iter(&wish.services);
+    let mut order = Vec::from_iter(&requested.services);
     order.sort_by_key(|(_, service)| [SIDECARS, INIT].iter().any(|key| service.spec.labels.contains_key(*key)));
     for (name, _) in order {
         let Some(mut entry) = content.services.remove(name) else { continue };

@@ -37,16 +37,18 @@ const MAX_RUNS: usize = 50;
 const KEPT_LABELS: [&str; 5] = [STACK_LABEL, SCOPE_LABEL, FOLDERS_LABEL, STOP_AFTER_LABEL, FAILOVER_DELAY_LABEL];
 
 /// The reply has the id and the name of the run's service.
-pub(crate) fn create(request: &Request<'_>, stack: &str, wish: &RunRequest) -> Result<Admitted> {
+pub(crate) fn create(request: &Request<'_>, stack: &str, requested: &RunRequest) -> Result<Admitted> {
     let present = chores::open(request, stack)?;
     let content = present.found();
-    let source = present.live[full_name(stack, &content, wish)?.as_str()];
-    of_service(request, &present, &content, source, wish)
+    let source = present.live[full_name(stack, &content, requested)?.as_str()];
+    of_service(request, &present, &content, source, requested)
 }
 
 /// Finds the service that a run copies.
-pub(super) fn full_name(stack: &str, content: &Content, wish: &RunRequest) -> Result<String> {
-    full_names(stack, content, std::slice::from_ref(&wish.service))?.pop_first().ok_or_else(|| Denied::no_stack(stack))
+pub(super) fn full_name(stack: &str, content: &Content, requested: &RunRequest) -> Result<String> {
+    full_names(stack, content, std::slice::from_ref(&requested.service))?
+        .pop_first()
+        .ok_or_else(|| Denied::no_stack(stack))
 }
 
 /// `source` is one of the services in `content`. It need not be deployed.
@@ -55,7 +57,7 @@ pub(super) fn of_service(
     present: &Present<'_>,
     content: &Content,
     source: &Service,
-    wish: &RunRequest,
+    requested: &RunRequest,
 ) -> Result<Admitted> {
     let (view, stack) = (request.view, present.name);
     if view.services_and_runs_of(stack).count() - present.live.len() >= MAX_RUNS {
@@ -65,22 +67,22 @@ pub(super) fn of_service(
     let slot = neighbour.and_then(|task| task.slot).unwrap_or(u64::from(!source.spec.mode.is_job()));
     let id = ServiceId::from_bits(request.facts.id);
 
-    let member = source.spec.task.member(&wish.service).filter(|_| source.spec.short_name() != wish.service);
+    let member = source.spec.task.member(&requested.service).filter(|_| source.spec.short_name() != requested.service);
     let mut spec = member.map_or_else(|| source.spec.clone(), |member| source.spec.with_only(member));
     let unchanged = spec.clone();
-    set_command(&mut spec.task.container, wish)?;
+    set_command(&mut spec.task.container, requested)?;
     let is_deployed = present.live.contains_key(source.spec.name.as_str());
-    let has_own_command = wish.entrypoint.is_some() || !wish.command.is_empty();
+    let has_own_command = requested.entrypoint.is_some() || !requested.command.is_empty();
     for other in view.services().filter(|other| other.id == source.id || !is_deployed) {
         // A service's new version is the same server, whatever its image and flags.
         let is_same_server = other.id == source.id && member.is_none() && !has_own_command;
         check_second_server(view, other, if is_same_server { &other.spec } else { &spec })?;
     }
-    let name = name_of_run(request, present, source, &id, wish)?;
+    let name = name_of_run(request, present, source, &id, requested)?;
     let as_run = |spec: ServiceSpec| -> Result<ServiceSpec> {
         let mut spec = without_identity(spec, name.clone());
         place(view, source, neighbour, slot, &mut spec)?;
-        if !wish.detach {
+        if !requested.detach {
             // The output may be a dump, and every role reads logs.
             spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), options: Default::default() });
         }
@@ -92,12 +94,13 @@ pub(super) fn of_service(
 
     let mut needed = content.with_dependencies([source.spec.name.clone()].into());
     needed.remove(&source.spec.name);
-    let needed = needed.iter().filter(|_| !wish.no_deps).filter_map(|name| present.live.get(name.as_str()).copied());
+    let needed =
+        needed.iter().filter(|_| !requested.no_deps).filter_map(|name| present.live.get(name.as_str()).copied());
     let stopped = Vec::from_iter(needed.filter(|service| view.is_stopped(&service.id)));
     let mut gates = chores::lasting_gates(content, &source.spec.name);
     let has_stop = |name: &str| present.live.get(name).is_some_and(|other| view.service_stop(&other.id).is_some());
-    gates.retain(|gate| !wish.no_deps && has_stop(&gate.service));
-    let run = OneOffRun { slot, gates, may_start: wish.detach, is_detached: wish.detach, renewals: 0 };
+    gates.retain(|gate| !requested.no_deps && has_stop(&gate.service));
+    let run = OneOffRun { slot, gates, may_start: requested.detach, is_detached: requested.detach, renewals: 0 };
 
     let mut changes = chores::start(view, content, &stopped);
     changes.push(Change::CreateService(Box::new(Service::new(id.clone(), spec))));
@@ -113,12 +116,12 @@ fn name_of_run(
     present: &Present<'_>,
     source: &Service,
     id: &ServiceId,
-    wish: &RunRequest,
+    requested: &RunRequest,
 ) -> Result<String> {
-    if wish.name.is_empty() {
+    if requested.name.is_empty() {
         return Ok(format!("{:.50}-run-{:.6}", source.spec.name, id.as_str()));
     }
-    let name = format!("{}_{}", present.name, wish.name);
+    let name = format!("{}_{}", present.name, requested.name);
     request.authorize(|operator| operator.may_name(&name))?;
     let revisions = present.coming.into_iter().chain(present.good);
     let planned = revisions.flat_map(|revision| revision.content.services.keys());
@@ -126,7 +129,7 @@ fn name_of_run(
     if taken.any(|other| other.eq_ignore_ascii_case(&name)) {
         return Err(conflict(format!(
             "the name {} is taken by a service, or by a run of the last minute: choose another one",
-            wish.name
+            requested.name
         )));
     }
     Ok(name)
@@ -154,24 +157,24 @@ fn neighbour<'a>(view: &'a View, source: &Service) -> Option<&'a Task> {
     placed.min_by_key(|task| (!task.is_live(), task.slot, Reverse(task.meta.created_at))).map(|task| &**task)
 }
 
-fn set_command(container: &mut ContainerSpec, wish: &RunRequest) -> Result<()> {
+fn set_command(container: &mut ContainerSpec, requested: &RunRequest) -> Result<()> {
     let extras = container.extras.get_or_insert_default();
-    extras.is_attached = !wish.detach;
-    if wish.entrypoint.is_some() {
+    extras.is_attached = !requested.detach;
+    if requested.entrypoint.is_some() {
         let unclosed = || Denied::BadRequest("the entrypoint has a quote that is not closed".to_owned());
-        container.command = wish.entrypoint_words().ok_or_else(unclosed)?;
+        container.command = requested.entrypoint_words().ok_or_else(unclosed)?;
         extras.no_entrypoint = container.command.is_empty();
     }
-    if wish.entrypoint.is_some() || !wish.command.is_empty() {
-        container.args.clone_from(&wish.command);
+    if requested.entrypoint.is_some() || !requested.command.is_empty() {
+        container.args.clone_from(&requested.command);
     }
-    set_variables(&mut container.env, &wish.env);
-    for (own, given) in [(&mut container.user, &wish.user), (&mut container.dir, &wish.working_dir)] {
+    set_variables(&mut container.env, &requested.env);
+    for (own, given) in [(&mut container.user, &requested.user), (&mut container.dir, &requested.working_dir)] {
         if !given.is_empty() {
             own.clone_from(given);
         }
     }
-    (container.tty, container.open_stdin) = (wish.tty, wish.stdin);
+    (container.tty, container.open_stdin) = (requested.tty, requested.stdin);
     Ok(())
 }
 

@@ -3,13 +3,13 @@
 use skep_model::overlap;
 use skep_model::service::UpdateOrder;
 use skep_model::stack::Content;
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 
 /// The specs must be complete, because an image's volumes and a pod's other containers count too.
-pub(super) fn choose(wish: &StackWish, content: &mut Content) {
-    for (name, service) in &wish.services {
+pub(super) fn choose(requested: &StackRequest, content: &mut Content) {
+    for (name, service) in &requested.services {
         let Some(spec) = content.services.get_mut(name).map(|entry| &mut entry.spec) else { continue };
-        let may_overlap = overlap::hindrance(spec).is_none();
+        let may_overlap = overlap::overlap_obstacle(spec).is_none();
         let Some(update) = &mut spec.update else { continue };
         if !service.has_own_order {
             update.order = if may_overlap { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
@@ -28,19 +28,19 @@ mod tests {
     use skep_model::service::UpdateConfig;
     use skep_model::service::UpdateOrder::{StartFirst, StopFirst};
     use skep_model::stack::StackService;
-    use skep_model::stack::wish::ServiceWish;
+    use skep_model::stack::request::ServiceRequest;
     use skep_model::validate::STOP_AFTER_LABEL;
 
     use super::*;
 
-    fn orders(edit: fn(&mut ServiceWish)) -> [UpdateOrder; 2] {
-        let mut service = ServiceWish::default();
+    fn orders(edit: fn(&mut ServiceRequest)) -> [UpdateOrder; 2] {
+        let mut service = ServiceRequest::default();
         service.spec.update = Some(UpdateConfig::default());
         service.spec.rollback = Some(UpdateConfig::default());
         edit(&mut service);
         let mut content = Content::default();
         content.services.insert("web".into(), StackService { spec: service.spec.clone(), ..StackService::default() });
-        choose(&StackWish { services: [("web".into(), service)].into(), ..StackWish::default() }, &mut content);
+        choose(&StackRequest { services: [("web".into(), service)].into(), ..StackRequest::default() }, &mut content);
         let spec = &content.services["web"].spec;
         [spec.update, spec.rollback].map(|config| config.unwrap().order)
     }

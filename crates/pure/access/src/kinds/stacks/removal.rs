@@ -26,7 +26,7 @@ pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
     {
         let mut left_out = rules.status.clone();
         // Before the first build has ended, the commit is empty.
-        left_out.dismissed.insert(source.spec.wish.address.branch.clone(), source.status.commit.clone());
+        left_out.dismissed.insert(source.spec.requested.address.branch.clone(), source.status.commit.clone());
         changes.push(view.put(rules.with_status(left_out)));
     }
     Ok(request.admit_as("stack.remove", name, changes))

@@ -51,13 +51,13 @@ fn is_only_restarted(view: &View, revision: &Revision) -> bool {
     live().count() == wanted.len() && live().all(is_same) && live().any(|spec| *spec != wanted[&spec.name].spec)
 }
 
-pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<Admitted> {
-    let present = Present::open(request, &wish.stack, &wish.basis)?;
-    let target = find_target(&present, wish.to)?;
+pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Result<Admitted> {
+    let present = Present::open(request, &requested.stack, &requested.basis)?;
+    let target = find_target(&present, requested.to)?;
     look_for_local_networks(request, &mut target.content.networks.values().map(|network| &network.name))?;
     let mut content = target.content.clone();
     reruns::keep_jobs(&present, &mut content);
-    if wish.consent.with_data {
+    if requested.consent.with_data {
         with_data::drop_migrations(&target.content, &mut content);
     }
     let mut effects = data::keep_files_in_rollback(request, &present, &mut content)?;
@@ -93,8 +93,12 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
     let has_run = |name: &&String| present.live_spec(name) != target.content.services.get(*name).map(|old| &old.spec);
-    for name in
-        base.services.keys().filter(|name| base.is_migration(name)).filter(has_run).filter(|_| !wish.consent.with_data)
+    for name in base
+        .services
+        .keys()
+        .filter(|name| base.is_migration(name))
+        .filter(has_run)
+        .filter(|_| !requested.consent.with_data)
     {
         warnings.push(format!("a rollback runs no migration, so the changes that {name} has made to the data stay"));
     }
@@ -104,7 +108,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
     }
     // A rollback must also work while the target is down, so it takes no backup.
     let mut data_step = revisions::backup_unless(request.view, true);
-    if wish.consent.with_data {
+    if requested.consent.with_data {
         let (volumes, sentences) = with_data::restorations(request, target)?;
         data_step = DataStep::Restore(volumes);
         effects.changes.extend(sentences);
@@ -115,10 +119,10 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         starts: revisions::stopped_among(&present, |name| content.services.contains_key(name), &mut warnings),
         data_step,
         origin: Origin::Rollback { to: target.number },
-        author: &wish.author,
+        author: &requested.author,
         content,
         source: &target.source,
-        takes_back_writers: wish.takes_back_writers,
+        takes_back_writers: requested.takes_back_writers,
     };
     steps.push(revisions::propose(request, &present, &base, draft)?);
     Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))

@@ -46,7 +46,7 @@ pub(super) fn scale(deployment: &Deployment, content: &mut Content) -> Result<BT
                 "{typed} cannot be scaled by a deploy of other services: name it too"
             )));
         }
-        for name in full_names(&deployment.wish.name, content, std::slice::from_ref(typed))? {
+        for name in full_names(&deployment.requested.name, content, std::slice::from_ref(typed))? {
             let Some(Mode::Replicated { replicas }) = content.services.get_mut(&name).map(|entry| &mut entry.spec.mode)
             else {
                 return Err(Denied::BadRequest(format!("{typed} is global or a job, so it cannot be scaled")));
@@ -61,7 +61,7 @@ pub(super) fn scale(deployment: &Deployment, content: &mut Content) -> Result<BT
 /// Carries out `--force-recreate`. As under Compose, it spares the dependencies of the named services.
 pub(super) fn recreate(deployment: &Deployment, content: &mut Content) -> Result<()> {
     if deployment.recreates {
-        let named = full_names(&deployment.wish.name, content, &deployment.services)?;
+        let named = full_names(&deployment.requested.name, content, &deployment.services)?;
         for (_, entry) in content.services.iter_mut().filter(|(name, _)| named.contains(*name)) {
             entry.spec.task.force_update = entry.spec.task.force_update.wrapping_add(1);
         }

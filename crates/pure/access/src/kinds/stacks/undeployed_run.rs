@@ -8,8 +8,8 @@ use skep_model::service::{Service, ServiceSpec};
 use skep_model::shipped::{Archive, Shipped};
 use skep_model::stack::Content;
 use skep_model::stack::chores::RunRequest;
+use skep_model::stack::request::StackRequest;
 use skep_model::stack::tree::Tree;
-use skep_model::stack::wish::StackWish;
 use skep_store::Change;
 
 use super::present::Present;
@@ -22,8 +22,8 @@ use crate::request::Request;
 /// `content` has all services of `project`, and `uploads` their new networks, secrets and configs.
 pub(super) fn create(
     request: &Request<'_>,
-    project: &StackWish,
-    wish: &RunRequest,
+    project: &StackRequest,
+    requested: &RunRequest,
     content: &Content,
     mut uploads: Vec<Step>,
 ) -> Result<Admitted> {
@@ -31,13 +31,13 @@ pub(super) fn create(
     let is_first = request.view.services_of(&project.name).next().is_none();
     let present =
         if is_first { Present::open(request, &project.name, "")? } else { chores::open(request, &project.name)? };
-    let name = one_off::full_name(present.name, content, wish)?;
+    let name = one_off::full_name(present.name, content, requested)?;
     let spec = &content.services[&name].spec;
-    if !wish.no_deps {
+    if !requested.no_deps {
         check_dependencies(&present, content, spec)?;
     }
     let mut warnings = Vec::new();
-    let trees = project.trees.iter().map(|wish| &wish.tree);
+    let trees = project.trees.iter().map(|requested| &requested.tree);
     for tree in trees.filter(|tree| spec.task.mounts().any(|mount| mount.source == tree.volume)) {
         check_shared_files(&present, content, tree)?;
         warnings.push(format!(
@@ -49,7 +49,7 @@ pub(super) fn create(
 
     let id =
         present.live.get(name.as_str()).map_or_else(|| ServiceId::from_bits(request.facts.id), |live| live.id.clone());
-    let mut run = one_off::of_service(request, &present, content, &Service::new(id, spec.clone()), wish)?;
+    let mut run = one_off::of_service(request, &present, content, &Service::new(id, spec.clone()), requested)?;
     warnings.append(&mut run.reply.warnings);
     uploads.retain(|step| step.admitted.batch.changes.iter().any(|change| is_needed(change, spec)));
     uploads.push(run.into());
@@ -67,9 +67,9 @@ fn check_dependencies(present: &Present<'_>, content: &Content, spec: &ServiceSp
 /// The run's start would copy the new files into a volume that a deployed service has.
 fn check_shared_files(present: &Present<'_>, content: &Content, tree: &Tree) -> Result<()> {
     for (name, live) in &present.live {
-        let wished = content.services.get(*name).map(|entry| seeds_in(&entry.spec, &tree.volume));
+        let asked_for = content.services.get(*name).map(|entry| seeds_in(&entry.spec, &tree.volume));
         let deployed = seeds_in(&live.spec, &tree.volume);
-        if wished.unwrap_or_default() != deployed {
+        if asked_for.unwrap_or_default() != deployed {
             let (path, name) = (tree.shown(""), live.spec.short_name());
             return Err(Denied::BadRequest(if deployed.is_empty() {
                 format!("the run would turn {path} into a volume, also for {name}: mount it with `:ro`, or deploy both")

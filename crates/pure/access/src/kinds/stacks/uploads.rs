@@ -100,14 +100,14 @@ impl<'a> Uploads<'a> {
     }
 
     /// Returns the network's id, and its spec as it is stored.
-    pub(super) fn network(&mut self, wished: &NetworkSpec, defaults: &Labels) -> Result<(NetworkId, NetworkSpec)> {
-        let name = &wished.name;
+    pub(super) fn network(&mut self, asked_for: &NetworkSpec, defaults: &Labels) -> Result<(NetworkId, NetworkSpec)> {
+        let name = &asked_for.name;
         if let Some((id, live)) = find(self.request.view, name) {
             self.check_is_own("network", name, &live.labels)?;
-            self.check_is_unchanged(wished, live, defaults)?;
+            self.check_is_unchanged(asked_for, live, defaults)?;
             return Ok((id.clone(), live.clone()));
         }
-        let spec = NetworkSpec { labels: self.own_labels(&wished.labels), ..wished.clone() };
+        let spec = NetworkSpec { labels: self.own_labels(&asked_for.labels), ..asked_for.clone() };
         self.request.authorize(|operator| operator.may_create_network(&spec))?;
         if networks::local_name(self.request, name)? == Some(name) {
             return Err(conflict(format!(
@@ -128,13 +128,13 @@ impl<'a> Uploads<'a> {
     }
 
     /// A network cannot change while tasks are attached to it.
-    fn check_is_unchanged(&mut self, wished: &NetworkSpec, live: &NetworkSpec, defaults: &Labels) -> Result<()> {
+    fn check_is_unchanged(&mut self, asked_for: &NetworkSpec, live: &NetworkSpec, defaults: &Labels) -> Result<()> {
         // Every field is named, so that a new one needs a decision.
         #[rustfmt::skip]
         let NetworkSpec {
             name, labels, driver, driver_options, attachable, internal, ingress, ipv6, subnet, gateway, ip_range,
             auxiliary, pool6, config_from, ipam_options,
-        } = wished;
+        } = asked_for;
         let is_default = |key: &String| key != ENCRYPTED_OPTION && defaults.contains_key(key);
         let has_same_options = driver_options.iter().all(|(key, value)| live.driver_options.get(key) == Some(value))
             && live.driver_options.keys().all(|key| driver_options.contains_key(key) || is_default(key));
@@ -176,10 +176,10 @@ impl<'a> Uploads<'a> {
     }
 
     /// Returns the id of the version that has this content.
-    pub(super) fn blob(&mut self, wished: &NewBlob<'_>) -> Result<BlobId> {
-        let (request, kind, name) = (self.request, wished.kind, wished.name);
-        let labels = self.own_labels(wished.labels);
-        let new = NewBlob { labels: &labels, ..*wished };
+    pub(super) fn blob(&mut self, asked_for: &NewBlob<'_>) -> Result<BlobId> {
+        let (request, kind, name) = (self.request, asked_for.kind, asked_for.name);
+        let labels = self.own_labels(asked_for.labels);
+        let new = NewBlob { labels: &labels, ..*asked_for };
         let versions = StoredBlob::versions(request.view, kind, name);
         request.authorize(|operator| {
             operator.may_label(&labels)?;

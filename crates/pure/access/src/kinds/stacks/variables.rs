@@ -84,7 +84,7 @@ fn check_is_idle(present: &Present<'_>) -> Result<()> {
 
 /// A deploy must not undo a change that came after its files were loaded.
 pub(super) fn check_are_current(view: &View, deployment: &Deployment) -> Result<()> {
-    let loaded = deployment.with_old_variables.as_ref().unwrap_or(&deployment.wish);
+    let loaded = deployment.with_old_variables.as_ref().unwrap_or(&deployment.requested);
     if loaded.source.variables != view.stack_variables(&loaded.name) {
         // With this kind of error a followed branch tries again.
         return Err(Denied::Internal(format!("the variables of {} have just changed: try again", loaded.name)));

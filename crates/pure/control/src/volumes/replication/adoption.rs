@@ -5,7 +5,7 @@
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
-use skep_model::volume::replication::{BlockCopy, CopiesWish, Pair, PairPhase, PairSide};
+use skep_model::volume::replication::{BlockCopy, CopiesRequest, Pair, PairPhase, PairSide};
 use skep_model::volume::{Home, Origin};
 use skep_store::View;
 
@@ -59,9 +59,9 @@ fn follow_rejoined(view: &View, volume: &mut Record, pair: &mut Pair, now: Times
     volume.enter_phase(pair, phase, now);
 }
 
-/// The wish that keeps a copy as it is, until labels are known.
-fn wish_of(copy: &BlockCopy) -> CopiesWish {
-    CopiesWish { bytes: Some(copy.note.bytes), needs_both: false }
+/// The request that keeps a copy as it is, until labels are known.
+fn request_of(copy: &BlockCopy) -> CopiesRequest {
+    CopiesRequest { bytes: Some(copy.note.bytes), needs_both: false }
 }
 
 fn skip_epochs(volume: &mut Record) {
@@ -76,7 +76,7 @@ pub(super) fn adopt_chosen(view: &View, volume: &mut Record, now: Timestamp) {
     let (Some(copy), None) = (copy_of(view, &side), &volume.status.replication.pair) else { return };
     volume.status.spent.retain(|spent| spent.node != side.node || spent.key != side.key);
     // Only a label converts it to a folder, and its service may not be deployed yet.
-    volume.status.replication.wish.get_or_insert(wish_of(copy));
+    volume.status.replication.requested.get_or_insert(request_of(copy));
     let mut pair = Pair::alone(side, copy.note.bytes, now);
     volume.enter_phase(&mut pair, PairPhase::Alone, now);
     volume.status.replication.pair = Some(Box::new(pair));
@@ -92,7 +92,7 @@ fn adopt_writer(view: &View, volume: &mut Record, side: PairSide, copy: &BlockCo
     let status = &mut volume.status;
     status.home = Home::Node { node: side.node.clone(), epoch: marker.epoch, origin: None };
     (status.moving, status.replication.conversion) = (None, None);
-    status.replication.wish.get_or_insert(wish_of(copy));
+    status.replication.requested.get_or_insert(request_of(copy));
     let mut pair = Pair { trusted_before: status.last_epoch, ..Pair::alone(side, copy.note.bytes, now) };
     volume.enter_phase(&mut pair, PairPhase::Separating { was_in_sync: false }, now);
     volume.status.replication.pair = Some(Box::new(pair));

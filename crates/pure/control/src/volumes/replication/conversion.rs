@@ -6,7 +6,7 @@
 use skep_access::block_copies::unfit_for_copies;
 use skep_model::size::format_bytes;
 use skep_model::volume::replication::labels::{SIZE_LABEL, room_for};
-use skep_model::volume::replication::{Conversion, ConversionFailure, CopiesWish, CopyContent, PairSide};
+use skep_model::volume::replication::{Conversion, ConversionFailure, CopiesRequest, CopyContent, PairSide};
 use skep_model::volume::{ArrivalState, HostVolumes, Origin};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
@@ -24,7 +24,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
     let (view, now) = (&plan.view().clone(), plan.now());
     let Some(home) = volume.status.home.node().cloned() else { return };
     let replication = &volume.status.replication;
-    let is_due = replication.wish.is_some() != replication.pair.is_some() && volume.status.moving.is_none();
+    let is_due = replication.requested.is_some() != replication.pair.is_some() && volume.status.moving.is_none();
     // A home that is only late with its heartbeats keeps the files that it has copied onto the device.
     if is_due && view.is_down(&home) && replication.pair.is_none() && !replication.is_finishing_conversion() {
         return;
@@ -68,7 +68,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
 }
 
 /// The reason why a folder cannot become a replicated volume where it is.
-pub(super) fn obstacle(view: &View, volume: &Record, wish: CopiesWish) -> Option<String> {
+pub(super) fn obstacle(view: &View, volume: &Record, requested: CopiesRequest) -> Option<String> {
     let home = volume.status.home.node()?;
     if let Some(reason) = unfit_for_copies(view, home) {
         return Some(reason);
@@ -80,7 +80,7 @@ pub(super) fn obstacle(view: &View, volume: &Record, wish: CopiesWish) -> Option
         ));
     }
     let data = volume.bytes(view)?;
-    let (size, needed) = (wish.device_bytes(0, data), room_for(data));
+    let (size, needed) = (requested.device_bytes(0, data), room_for(data));
     (size < needed).then(|| {
         format!(
             "its files need {}, and its size is {}; raise the label {SIZE_LABEL}",
@@ -100,9 +100,11 @@ fn begin(plan: &mut Plan, volume: &mut Record, report: &HostVolumes) {
     }
     let is_empty = report.volumes.get(&volume.name).is_some_and(|found| found.is_empty);
     let data = if is_empty { Some(0) } else { volume.bytes(view) };
-    let bytes = match (&replication.pair, replication.wish.zip(data)) {
+    let bytes = match (&replication.pair, replication.requested.zip(data)) {
         (Some(pair), _) => pair.bytes,
-        (None, Some((wish, data))) if obstacle(view, volume, wish).is_none() => wish.device_bytes(0, data),
+        (None, Some((requested, data))) if obstacle(view, volume, requested).is_none() => {
+            requested.device_bytes(0, data)
+        }
         (None, _) => return,
     };
     let epoch = volume.status.next_epoch();

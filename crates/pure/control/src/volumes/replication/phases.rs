@@ -52,9 +52,9 @@ pub(super) fn advance(
 ) {
     let Some(mut pair) = volume.status.replication.pair.take() else { return };
     let view = plan.view().clone();
-    if let Some(wish) = volume.status.replication.wish {
+    if let Some(requested) = volume.status.replication.requested {
         let used = copy_of(&view, &pair.home).and_then(|copy| copy.used_bytes);
-        pair.wanted_bytes = wish.device_bytes(pair.bytes, used.unwrap_or(0));
+        pair.wanted_bytes = requested.device_bytes(pair.bytes, used.unwrap_or(0));
     }
     // A disk that is too full to grow the copy must not fail the move away from it.
     if volume.status.moving.is_some() {

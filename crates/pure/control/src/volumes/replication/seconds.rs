@@ -36,14 +36,14 @@ pub(super) fn successor(
     if let Some(moving) = &volume.status.moving {
         return (Some(&moving.to) != pair.second_node()).then(|| moving.to.clone());
     }
-    let wish = volume.status.replication.wish?;
+    let requested = volume.status.replication.requested?;
     let best = || candidates(view, records, group, pair).into_iter().find(|node| Some(node) != pair.second_node());
     let Some((second, node)) = pair.second.as_ref().and_then(|second| Some((second, view.node(&second.node)?))) else {
         return best();
     };
     if pair.phase != PairPhase::Alone {
         // DRBD has only two copies, so one is left while another is made.
-        return if can_keep(group)(node) || wish.needs_both { None } else { best() };
+        return if can_keep(group)(node) || requested.needs_both { None } else { best() };
     }
     if pair.failed_joins >= MOST_FAILED_JOINS {
         // DRBD refuses a peer whose generations it no longer knows, so the same node may do with a new copy.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_agent::volumes::{Step, may_use, must_fetch, next_step, settled_removals};
 use skep_model::assignment::AssignmentSet;
 use skep_model::backup::RunOrder;
-use skep_model::volume::search::{Sighting, answer};
+use skep_model::volume::search::{SearchOutcome, answer};
 use skep_model::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy, StandbyCopy};
 use skep_model::{STACK_LABEL, TaskId};
 
@@ -16,7 +16,7 @@ pub(crate) struct Disk {
     /// True if the copies that arrive here complete their round at the next call of [`Disk::obey`].
     pub(super) may_copy: bool,
     /// The results of searches, by subject.
-    pub(super) sightings: BTreeMap<String, Sighting>,
+    pub(super) search_outcomes: BTreeMap<String, SearchOutcome>,
     /// True if those rounds fail.
     pub(super) is_full: bool,
     /// The last orders about runs. The jobs change their state only when a test says so.
@@ -44,8 +44,9 @@ impl Disk {
 
     pub(crate) fn obey(&mut self, set: &AssignmentSet) {
         let may_copy = std::mem::take(&mut self.may_copy);
-        self.report.found =
-            answer(&set.searches, |subject| self.sightings.get(subject).copied().unwrap_or(Sighting::Nothing));
+        self.report.found = answer(&set.searches, |subject| {
+            self.search_outcomes.get(subject).copied().unwrap_or(SearchOutcome::Nothing)
+        });
         self.runs = set.runs.clone();
         self.report.jobs.retain(|run, _| set.runs.contains_key(run));
         let is_ordered = |name: &String, epoch: u64| {

@@ -8,7 +8,7 @@ use skep_model::{STACK_LABEL, backup};
 
 use super::*;
 use crate::tests::replicas;
-use crate::volumes::preview_drain;
+use crate::volumes::plan_drain;
 
 fn use_folder(spec: &mut ServiceSpec) {
     let bind = Mount { kind: MountKind::Bind, source: "/srv/data".into(), target: "/data".into(), ..Mount::default() };
@@ -28,7 +28,7 @@ fn services_that_share_a_folder_stay_on_its_host_also_when_it_is_drained() {
     world.settle();
     assert_eq!([world.spread(&db), world.spread(&dump)], ["n1:1", "n1:1"]);
     assert_eq!(world.status("rows").standby, None);
-    let reason = preview_drain(world.view(), &node_id("n1")).remove(0).to.unwrap_err();
+    let reason = plan_drain(world.view(), &node_id("n1")).remove(0).to.unwrap_err();
     assert!(reason.starts_with("the folder /srv/data stays on its host"), "{reason}");
 
     world.availability("n1", Availability::Drain);

@@ -9,7 +9,7 @@ use skep_model::volume_owner::CONFINED_LABEL;
 
 use super::*;
 use crate::tests::replicas;
-use crate::volumes::preview_drain;
+use crate::volumes::plan_drain;
 
 fn drain(world: &mut World, node: &str) {
     world.availability(node, Availability::Drain);
@@ -32,7 +32,7 @@ fn moved() -> (World, ServiceId) {
 fn a_drain_copies_while_the_task_runs_and_keeps_the_source_for_a_day() {
     let mut world = swarm(2);
     let db = world.database("db", "data", |spec| mount(spec, "wal"));
-    let preview = preview_drain(world.view(), &node_id("n1"));
+    let preview = plan_drain(world.view(), &node_id("n1"));
     assert_eq!(Vec::from_iter(preview.into_iter().map(|volume| volume.to)), vec![Ok(node_id("n2")); 2]);
     drain(&mut world, "n1");
     assert_eq!((world.spread(&db), world.tasks(&db).len()), ("n1:1".into(), 1));

@@ -3,7 +3,7 @@
 use skep_model::node::Availability;
 use skep_model::task::MountKind;
 use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL};
-use skep_model::volume::search::Sighting;
+use skep_model::volume::search::SearchOutcome;
 
 use super::*;
 use crate::tests::replicas;
@@ -27,7 +27,7 @@ fn read_media(spec: &mut ServiceSpec) {
 }
 
 fn fill(world: &mut World, node: &str, identity: u64) {
-    world.disk(node).sightings.insert(FOLDER.into(), Sighting::Files(identity));
+    world.disk(node).search_outcomes.insert(FOLDER.into(), SearchOutcome::Files(identity));
 }
 
 fn start(world: &mut World, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
@@ -245,7 +245,7 @@ fn a_service_returns_to_the_folder_that_it_wrote_to_after_all_its_tasks_were_rem
     assert_eq!(world.spread(&db), "n3:1");
 
     world.remove(&db);
-    world.disk("n1").sightings.clear();
+    world.disk("n1").search_outcomes.clear();
     world.kill("n3");
     let db = start(&mut world, "db", bind);
     assert_waits(&world, &db, "has its files on n3");
@@ -291,7 +291,7 @@ fn a_standby_goes_to_a_node_that_has_the_folders_of_its_tasks_or_says_that_none_
         label(spec, "skep.volume.standby", "5s");
     });
     assert_eq!(world.status("data").lacks_standby.unwrap(), "the folder /srv/db has its files on n1");
-    world.disk("n3").sightings.insert(FOLDER.into(), Sighting::FilesOnServer(1));
+    world.disk("n3").search_outcomes.insert(FOLDER.into(), SearchOutcome::FilesOnServer(1));
     world.pass(30 * SECOND);
     let status = world.status("data");
     assert_eq!((status.standby.unwrap().node, status.lacks_standby), (node_id("n3"), None));
@@ -325,17 +325,17 @@ fn replicas_that_begin_beside_another_writer_share_its_volume_and_a_database_sti
 }
 
 /// `db` has written to its folder on n3. The other nodes got files at that path afterwards.
-fn with_copies(copies: [Sighting; 2]) -> (World, ServiceId) {
+fn with_copies(copies: [SearchOutcome; 2]) -> (World, ServiceId) {
     let mut world = swarm(3);
     fill(&mut world, "n3", 3);
     let db = start(&mut world, "db", bind);
     for (node, copy) in ["n1", "n2"].into_iter().zip(copies) {
-        world.disk(node).sightings.insert(FOLDER.into(), copy);
+        world.disk(node).search_outcomes.insert(FOLDER.into(), copy);
     }
     (world, db)
 }
 
-const OLDER_COPIES: [Sighting; 2] = [Sighting::Files(1), Sighting::Files(2)];
+const OLDER_COPIES: [SearchOutcome; 2] = [SearchOutcome::Files(1), SearchOutcome::Files(2)];
 
 #[test]
 fn no_drain_outage_constraint_or_removal_starts_a_task_on_an_older_folder() {
@@ -361,9 +361,9 @@ fn no_drain_outage_constraint_or_removal_starts_a_task_on_an_older_folder() {
 #[test]
 fn a_task_leaves_a_dead_node_only_for_a_folder_that_is_known_to_be_shared() {
     let cases = [
-        ([Sighting::Files(3), Sighting::Files(3)], "n1:1"),
-        ([Sighting::Files(1), Sighting::FilesOnServer(3)], "n2:1"),
-        ([Sighting::Nothing, Sighting::Files(2)], ""),
+        ([SearchOutcome::Files(3), SearchOutcome::Files(3)], "n1:1"),
+        ([SearchOutcome::Files(1), SearchOutcome::FilesOnServer(3)], "n2:1"),
+        ([SearchOutcome::Nothing, SearchOutcome::Files(2)], ""),
     ];
     for (copies, expected) in cases {
         let (mut world, db) = with_copies(copies);
@@ -389,7 +389,7 @@ fn a_host_that_joins_again_gets_its_task_back_although_others_have_older_folders
 #[test]
 fn a_second_writer_of_a_folder_waits_until_a_label_says_what_is_meant() {
     for (value, expected) in [("together", "n3:2"), ("apart", "n1:1 n3:1")] {
-        let (mut world, db) = with_copies([Sighting::Nothing; 2]);
+        let (mut world, db) = with_copies([SearchOutcome::Nothing; 2]);
         change(&mut world, &db, |spec| replicas(spec, 2));
         assert_waits(&world, &db, "db.1 writes to the folder /srv/db on n3");
         world.exit(&world.running(&db)[0].id, 1);
@@ -404,7 +404,7 @@ fn a_second_writer_of_a_folder_waits_until_a_label_says_what_is_meant() {
 
 #[test]
 fn replicas_of_a_shared_folder_need_no_label() {
-    let (mut world, db) = with_copies([Sighting::Files(3); 2]);
+    let (mut world, db) = with_copies([SearchOutcome::Files(3); 2]);
     change(&mut world, &db, |spec| replicas(spec, 3));
     assert_eq!(world.spread(&db), "n1:1 n2:1 n3:1");
 }

@@ -52,9 +52,9 @@ impl Kind for Certificates {
         let spec = Field::spec(write, object);
         let mut request = request::compile(&spec, object.namespace())?;
         check_template(&spec)?;
-        let wish = &request.wish;
+        let requested = &request.requested;
         if let Some(same) =
-            view.get::<CertificateRequest>(&write.name.to_string()).filter(|stored| stored.spec.wish == *wish)
+            view.get::<CertificateRequest>(&write.name.to_string()).filter(|stored| stored.spec.requested == *requested)
         {
             request.is_approved = same.spec.is_approved;
         } else {
@@ -62,9 +62,11 @@ impl Kind for Certificates {
             let secret = ObjectName::new("secrets", object.namespace(), object["spec"]["secretName"].text());
             shared_tls::guard(write, &secret);
             // The issuer may come or change later, so the leader checks this again.
-            if view.get::<CertificateIssuer>(&wish.issuer).is_some_and(|issuer| is_for_admins(issuer.name, issuer.spec))
+            if view
+                .get::<CertificateIssuer>(&requested.issuer)
+                .is_some_and(|issuer| is_for_admins(issuer.name, issuer.spec))
             {
-                write.needs_right_to_publish(format!("a certificate from {}", wish.issuer));
+                write.needs_right_to_publish(format!("a certificate from {}", requested.issuer));
             }
             request.is_approved = write.is_by_admin || write.may_publish();
         }
@@ -75,7 +77,8 @@ impl Kind for Certificates {
     /// The Secret stays, as with cert-manager. An Ingress that asks for it gets a Certificate again.
     fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
         let request = write.view.get::<CertificateRequest>(&write.name.to_string());
-        if request.is_some_and(|request| write.view.get::<CertificateIssuer>(&request.spec.wish.issuer).is_some()) {
+        if request.is_some_and(|request| write.view.get::<CertificateIssuer>(&request.spec.requested.issuer).is_some())
+        {
             annotated::recompile(write);
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_kubeapi::Status;
 use skep_model::certificate_request::{
-    CertificateRequest, CertificateWish, KeyType, KeyUsage, RenewBefore, SubjectPart,
+    CertificateRequest, KeyType, KeyUsage, RenewBefore, RequestedCertificate, SubjectPart,
 };
 use skep_model::time::duration_within;
 
@@ -60,7 +60,7 @@ pub(super) fn compile(spec: &Field<'_>, namespace: &str) -> Result<CertificateRe
     let lifetime = lifetime.unwrap_or(USUAL_LIFETIME);
     let is_authority = spec.get("isCA").flag()?;
     let hosts = spec.get("dnsNames").at_most(MAX_HOSTS)?;
-    let wish = CertificateWish {
+    let requested = RequestedCertificate {
         issuer: match issuer.value["kind"].text() {
             "ClusterIssuer" => format!("clusterissuers//{issuer_name}"),
             _ => format!("issuers/{namespace}/{issuer_name}"),
@@ -79,13 +79,13 @@ pub(super) fn compile(spec: &Field<'_>, namespace: &str) -> Result<CertificateRe
         key_type: key_type(&key)?,
         is_pkcs8: key.value["encoding"] == "PKCS8",
     };
-    if wish.common_name().is_none()
-        && wish.hosts.len() + wish.addresses.len() + wish.uris.len() + wish.emails.len() == 0
+    if requested.common_name().is_none()
+        && requested.hosts.len() + requested.addresses.len() + requested.uris.len() + requested.emails.len() == 0
     {
         return Err(spec.invalid("must have commonName, dnsNames, ipAddresses, uris or emailAddresses"));
     }
     let keeps_key = key.value["rotationPolicy"] == "Never";
-    Ok(CertificateRequest { wish, renew_before: renew_before(spec, lifetime)?, keeps_key, is_approved: false })
+    Ok(CertificateRequest { requested, renew_before: renew_before(spec, lifetime)?, keeps_key, is_approved: false })
 }
 
 fn short_text(field: &Field<'_>) -> Result<String, Status> {

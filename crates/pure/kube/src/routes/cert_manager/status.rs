@@ -37,7 +37,7 @@ pub(super) fn add_to_issuer(view: &View, plural: &str, object: &mut Value) -> u6
 pub(super) fn add_to_certificate(view: &View, object: &mut Value) -> u64 {
     let name = ObjectName::new("certificates", object.namespace(), object.name()).to_string();
     let Some(request) = view.get::<CertificateRequest>(&name) else { return 0 };
-    let wish = &request.spec.wish;
+    let requested = &request.spec.requested;
     let obstacle = obstacle(view, &request);
     let fault = fault(view, &request).map(|(reason, why)| (reason, obstacle.clone().unwrap_or(why)));
     let mut conditions = vec![condition(object, "Ready", fault)];
@@ -54,15 +54,15 @@ pub(super) fn add_to_certificate(view: &View, object: &mut Value) -> u64 {
         status["failedIssuanceAttempts"] = failure.count.into();
     }
     object["status"] = status;
-    let of_secret = view.get::<DataSet>(&wish.secret).map_or(0, |stored| stored.meta.version);
-    request.meta.version.max(of_secret).max(issuers::basis(view, &wish.issuer))
+    let of_secret = view.get::<DataSet>(&requested.secret).map_or(0, |stored| stored.meta.version);
+    request.meta.version.max(of_secret).max(issuers::basis(view, &requested.issuer))
 }
 
 /// Returns what is wrong with the certificate in the Secret.
 fn fault(view: &View, request: &Stored<'_, CertificateRequest>) -> Option<Fault> {
     let (reason, why) = match &request.status.granted {
         None => ("DoesNotExist", "the certificate is being issued"),
-        Some(granted) if granted.wish != request.spec.wish => ("RequestChanged", "the spec has changed"),
+        Some(granted) if granted.requested != request.spec.requested => ("RequestChanged", "the spec has changed"),
         Some(granted) if granted.is_expired => ("Expired", "the certificate has expired"),
         Some(granted) if requests::is_in_secret(view, granted) => return None,
         Some(granted) if granted.is_delivered => ("SecretMismatch", "the Secret was deleted or changed"),

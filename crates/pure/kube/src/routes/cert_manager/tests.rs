@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skep_control::certificates::issuers::{self, Signatory};
+use skep_control::certificates::issuers::{self, ResolvedIssuer};
 use skep_control::certificates::{Facts, Keeper, Lane, Refusal, requests};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;
@@ -40,7 +40,7 @@ fn lead(cluster: &mut Cluster, error: Option<&str>) -> usize {
         let decision = Keeper::default().decide(cluster.view(), facts);
         decision.cleanup.into_iter().for_each(|change| cluster.commit(vec![change]));
         for job in decision.orders.into_iter().flat_map(|(_, orders)| orders).filter_map(|order| order.job) {
-            tries += usize::from(job.wish.is_some());
+            tries += usize::from(job.requested.is_some());
             let signed = SignedKey { key: "key".into(), chain: cluster.now.0.to_string(), authority: "root".into() };
             let result = error.map_or(Ok(Some(signed)), |error| Err(Refusal::from(error.to_owned())));
             cluster.commit(vec![requests::outcome(cluster.view(), &job, result, facts).unwrap().0]);
@@ -121,8 +121,9 @@ fn each_name_is_proved_by_the_solver_that_selects_it() {
     put(&mut cluster, "Certificate", &WEB.replace("a.test", "'*.b.test', ab.test")).unwrap();
     assert!(readiness(&cluster, "certificates").contains("secrets/default/dns does not exist"));
     cluster.apply("{apiVersion: v1, kind: Secret, metadata: {name: dns}, stringData: {token: x}}").unwrap();
-    let signatory = issuers::of_request(cluster.view(), &cluster.view().get("certificates/default/main").unwrap());
-    let Ok(Signatory::Acme { names, .. }) = signatory else { panic!("{signatory:?}") };
+    let resolved_issuer =
+        issuers::of_request(cluster.view(), &cluster.view().get("certificates/default/main").unwrap());
+    let Ok(ResolvedIssuer::Acme { names, .. }) = resolved_issuer else { panic!("{resolved_issuer:?}") };
     assert!(matches!(names[..], [(_, Challenge::Dns(_)), (_, Challenge::Http)]), "{names:?}");
 }
 

@@ -28,7 +28,8 @@ const OVERHEAD_BYTES: u64 = 32 * MIB;
 
 /// A request for two copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiesWish {
+#[serde(rename = "CopiesWish")]
+pub struct CopiesRequest {
     /// Without a size, the device grows with its data.
     pub bytes: Option<u64>,
     /// True if tasks wait while only one copy is valid.
@@ -41,7 +42,7 @@ pub enum Asked {
     /// No label is set, so the volume stays as it is.
     Nothing,
     OneCopy,
-    TwoCopies(CopiesWish),
+    TwoCopies(CopiesRequest),
 }
 
 impl Asked {
@@ -52,7 +53,8 @@ impl Asked {
             Some("2") => Ok(true),
             Some(other) => invalid(format!("label {key}={other:.200}: must be 1 or 2")),
         };
-        let wish = CopiesWish { bytes: get(SIZE_LABEL).map(size).transpose()?, needs_both: is_two(MIN_COPIES_LABEL)? };
+        let requested =
+            CopiesRequest { bytes: get(SIZE_LABEL).map(size).transpose()?, needs_both: is_two(MIN_COPIES_LABEL)? };
         if get(COPIES_LABEL).is_none() {
             return match LABELS.into_iter().find(|key| get(key).is_some()) {
                 Some(key) => invalid(format!("label {key} has no effect without {COPIES_LABEL}=2: add that")),
@@ -60,8 +62,8 @@ impl Asked {
             };
         }
         match is_two(COPIES_LABEL)? {
-            true => Ok(Self::TwoCopies(wish)),
-            false if wish.needs_both => {
+            true => Ok(Self::TwoCopies(requested)),
+            false if requested.needs_both => {
                 invalid(format!("label {MIN_COPIES_LABEL}=2 needs {COPIES_LABEL}=2: remove it"))
             }
             false => Ok(Self::OneCopy),
@@ -72,7 +74,7 @@ impl Asked {
     #[must_use]
     pub fn or_more(self, other: Self) -> Self {
         match (self, other) {
-            (Self::TwoCopies(one), Self::TwoCopies(other)) => Self::TwoCopies(CopiesWish {
+            (Self::TwoCopies(one), Self::TwoCopies(other)) => Self::TwoCopies(CopiesRequest {
                 bytes: one.bytes.max(other.bytes),
                 needs_both: one.needs_both || other.needs_both,
             }),
@@ -81,18 +83,18 @@ impl Asked {
         }
     }
 
-    /// Returns the wish that counts after this request, if `earlier` did before.
-    pub fn after(self, earlier: Option<CopiesWish>) -> Option<CopiesWish> {
+    /// Returns the request that counts after this request, if `earlier` did before.
+    pub fn after(self, earlier: Option<CopiesRequest>) -> Option<CopiesRequest> {
         match self {
             // No task waits because of a label that is gone.
-            Self::Nothing => earlier.map(|wish| CopiesWish { needs_both: false, ..wish }),
+            Self::Nothing => earlier.map(|requested| CopiesRequest { needs_both: false, ..requested }),
             Self::OneCopy => None,
-            Self::TwoCopies(wish) => Some(wish),
+            Self::TwoCopies(requested) => Some(requested),
         }
     }
 }
 
-impl CopiesWish {
+impl CopiesRequest {
     /// Returns the size for a device that has `present` bytes, of which `used` are taken. It never shrinks.
     pub fn device_bytes(&self, present: u64, used: u64) -> u64 {
         let is_filling_up = used >= present / 3 * 2;
@@ -159,7 +161,7 @@ mod tests {
     #[test]
     fn the_labels_of_a_volume_go_before_those_of_its_service() {
         let asked = Asked::of(&labels("size=1G"), &labels("copies=2 min-copies=2 size=5G")).unwrap();
-        assert_eq!(asked, Asked::TwoCopies(CopiesWish { bytes: Some(GIB), needs_both: true }));
+        assert_eq!(asked, Asked::TwoCopies(CopiesRequest { bytes: Some(GIB), needs_both: true }));
         assert_eq!(Asked::of(&labels("copies=1"), &labels("copies=2 size=5G")).unwrap(), Asked::OneCopy);
     }
 
@@ -183,19 +185,19 @@ mod tests {
 
     #[test]
     fn only_a_label_ends_the_replication() {
-        let wish = CopiesWish::default();
-        assert_eq!(Asked::Nothing.after(Some(CopiesWish { needs_both: true, ..wish })), Some(wish));
-        assert_eq!(Asked::Nothing.or_more(Asked::OneCopy).after(Some(wish)), None);
-        assert_eq!(Asked::OneCopy.or_more(Asked::TwoCopies(wish)).after(None), Some(wish));
+        let requested = CopiesRequest::default();
+        assert_eq!(Asked::Nothing.after(Some(CopiesRequest { needs_both: true, ..requested })), Some(requested));
+        assert_eq!(Asked::Nothing.or_more(Asked::OneCopy).after(Some(requested)), None);
+        assert_eq!(Asked::OneCopy.or_more(Asked::TwoCopies(requested)).after(None), Some(requested));
     }
 
     #[test]
     fn a_device_without_a_size_grows_with_its_data_and_none_shrinks() {
-        let open = CopiesWish::default();
+        let open = CopiesRequest::default();
         assert_eq!(open.device_bytes(0, 0), 2 * GIB);
         assert_eq!(open.device_bytes(9 * GIB, 5 * GIB), 9 * GIB);
         assert_eq!(open.device_bytes(9 * GIB, 6 * GIB), 12 * GIB);
         assert_eq!(open.device_bytes(0, u64::MAX), MAX_BYTES);
-        assert_eq!(CopiesWish { bytes: Some(GIB), ..open }.device_bytes(2 * GIB, 2 * GIB), 2 * GIB);
+        assert_eq!(CopiesRequest { bytes: Some(GIB), ..open }.device_bytes(2 * GIB, 2 * GIB), 2 * GIB);
     }
 }

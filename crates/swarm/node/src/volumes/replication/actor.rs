@@ -25,7 +25,7 @@ const MISSING_PERIOD: Duration = Duration::from_secs(2);
 const PROGRAMS_AWAITED: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct Surroundings {
+pub(super) struct ActorContext {
     pub(super) engine: Engine,
     pub(super) replicas: Replicas,
     pub(super) orders: FreshOrders,
@@ -35,7 +35,7 @@ pub(super) struct Surroundings {
 }
 
 struct Actor {
-    host: Surroundings,
+    host: ActorContext,
     steps: Steps,
     /// The volume's name, and the order about it that was read last.
     name: String,
@@ -46,7 +46,7 @@ struct Actor {
 }
 
 /// Runs while the copy `key` exists, is ordered, or has a volume in the engine.
-pub(super) async fn run(host: Surroundings, key: String) {
+pub(super) async fn run(host: ActorContext, key: String) {
     let report = host.report.clone();
     let outcome = Actor::run(host, key.clone()).await;
     report.send_if_modified(|report| report.set(&key, None));
@@ -57,7 +57,7 @@ pub(super) async fn run(host: Surroundings, key: String) {
 }
 
 impl Actor {
-    async fn run(host: Surroundings, key: String) -> Result<(), String> {
+    async fn run(host: ActorContext, key: String) -> Result<(), String> {
         let copy = LocalCopy::open(host.engine.clone(), host.replicas.clone(), key).await?;
         let mut volume_changes = host.engine.volumes().changes();
         let mut actor = Self {

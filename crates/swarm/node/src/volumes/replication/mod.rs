@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use self::actor::Surroundings;
+use self::actor::ActorContext;
 use self::conversion::Converter;
 pub(super) use self::report::Report;
 use super::fetch::ROUNDS_AT_ONCE;
@@ -46,7 +46,7 @@ pub(super) fn keep(member: &Arc<Member>, executor: Arc<EngineExecutor>, replicas
     let (kernel, kernel_changes) = watch::channel(String::new());
     member.spawn(support::follow(member.clone(), report.clone()));
     member.spawn(watch_kernel(reports.clone(), kernel));
-    let surroundings = Surroundings {
+    let context = ActorContext {
         engine: executor.engine.clone(),
         replicas,
         orders: FreshOrders(member.assignments()),
@@ -54,7 +54,7 @@ pub(super) fn keep(member: &Arc<Member>, executor: Arc<EngineExecutor>, replicas
         report,
         converter: Converter { member: member.clone(), executor, turns: Arc::new(Semaphore::new(ROUNDS_AT_ONCE)) },
     };
-    member.spawn(Actors { surroundings, by_key: BTreeMap::new(), tasks: JoinSet::new() }.run());
+    member.spawn(Actors { context, by_key: BTreeMap::new(), tasks: JoinSet::new() }.run());
     reports
 }
 
@@ -92,7 +92,7 @@ async fn watch_kernel(mut reports: watch::Receiver<Report>, kernel: watch::Sende
 }
 
 struct Actors {
-    surroundings: Surroundings,
+    context: ActorContext,
     by_key: BTreeMap<String, AbortHandle>,
     tasks: JoinSet<()>,
 }
@@ -100,7 +100,7 @@ struct Actors {
 impl Actors {
     async fn run(mut self) {
         self.find_all().await;
-        let mut fresh = self.surroundings.orders.clone();
+        let mut fresh = self.context.orders.clone();
         let mut search = JoinSet::new();
         let mut orders = None;
         loop {
@@ -109,7 +109,7 @@ impl Actors {
                     orders = fresh.all();
                     // The disk of the copies may have been mounted meanwhile.
                     if search.is_empty() {
-                        search.spawn(stored_keys(self.surroundings.replicas.clone()));
+                        search.spawn(stored_keys(self.context.replicas.clone()));
                     }
                 }
                 Some(keys) = search.join_next() => self.start(keys.unwrap_or_default()),
@@ -124,11 +124,11 @@ impl Actors {
 
     /// The leader would separate a pair whose copy is missing in the daemon's first report.
     async fn find_all(&mut self) {
-        let in_use = keys_in_use(&self.surroundings.engine, &self.surroundings.replicas).await;
+        let in_use = keys_in_use(&self.context.engine, &self.context.replicas).await;
         self.start(in_use);
-        let report = self.surroundings.report.clone();
+        let report = self.context.report.clone();
         let read_disk = async {
-            let stored = stored_keys(self.surroundings.replicas.clone()).await;
+            let stored = stored_keys(self.context.replicas.clone()).await;
             self.start(stored);
             let _ = report.subscribe().wait_for(|report| report.unread.is_empty()).await;
         };
@@ -142,8 +142,8 @@ impl Actors {
         self.by_key.retain(|_, actor| !actor.is_finished());
         for key in keys {
             self.by_key.entry(key).or_insert_with_key(|key| {
-                self.surroundings.report.send_modify(|report| _ = report.unread.insert(key.clone()));
-                self.tasks.spawn(Box::pin(actor::run(self.surroundings.clone(), key.clone())))
+                self.context.report.send_modify(|report| _ = report.unread.insert(key.clone()));
+                self.tasks.spawn(Box::pin(actor::run(self.context.clone(), key.clone())))
             });
         }
     }

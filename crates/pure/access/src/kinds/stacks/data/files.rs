@@ -8,7 +8,7 @@ use skep_model::seed::SurveyQuery;
 use skep_model::shipped::{FileRules, Shipped, is_in, is_in_any};
 use skep_model::stack::Content;
 use skep_model::stack::plan::{DataPlan, PlannedImport};
-use skep_model::stack::tree::{Tree, TreeWish};
+use skep_model::stack::tree::{Tree, TreeRequest};
 use skep_model::task::{ContainerSpec, Mount};
 use skep_store::Format;
 
@@ -34,24 +34,24 @@ pub(in crate::kinds::stacks) fn check_files(
     let mut plan = DataPlan::default();
     let mut changed = BTreeSet::new();
     for (container, live) in containers(present, content) {
-        changed.extend(keep_unchanged(request, &deployment.wish.trees, container, live));
+        changed.extend(keep_unchanged(request, &deployment.requested.trees, container, live));
     }
     let mut refusals = Vec::new();
-    for wish in &deployment.wish.trees {
-        let volume = &wish.tree.volume;
-        plan_import(request, present.name, wish, &mut plan)?;
-        refusals.extend(super::left_by_compose::refusal(request.view, present.name, wish, &deployment.consent));
-        refusals.extend(check_added_data(request, present, content, wish, &deployment.consent)?);
+    for requested in &deployment.requested.trees {
+        let volume = &requested.tree.volume;
+        plan_import(request, present.name, requested, &mut plan)?;
+        refusals.extend(super::left_by_compose::refusal(request.view, present.name, requested, &deployment.consent));
+        refusals.extend(check_added_data(request, present, content, requested, &deployment.consent)?);
         let has_consent = !deployment.consent.replace_files.is_empty();
         if !(changed.contains(volume) || has_consent) {
             continue;
         }
-        let rules = compare(request, wish, &deployment.consent, &mut plan, &mut refusals)?;
+        let rules = compare(request, requested, &deployment.consent, &mut plan, &mut refusals)?;
         for (container, _) in containers(present, content) {
             for files in &mut container.shipped {
                 let Some(mount) = mount_at(&container.mounts, &files.target) else { continue };
                 if mount.source == *volume && files.is_seed {
-                    set_rules(files, subpath(mount), wish, &rules);
+                    set_rules(files, subpath(mount), requested, &rules);
                 }
             }
         }
@@ -135,7 +135,7 @@ fn counterpart<'a>(
 /// another clone replaces no task. Returns the volumes whose files may change.
 fn keep_unchanged(
     request: &Request<'_>,
-    trees: &[TreeWish],
+    trees: &[TreeRequest],
     container: &mut ContainerSpec,
     live: Option<&ContainerSpec>,
 ) -> Vec<String> {
@@ -158,8 +158,8 @@ fn keep_unchanged(
         let keeps = |old: &Shipped, path: &str| old.rules.as_ref().is_some_and(|old| is_in_any(path, &old.kept));
         let is_all_data = is_in_any(part, &rules.kept);
         let has_home = home(request.view, &mount.source).is_some();
-        let tree = trees.iter().find(|wish| wish.tree.volume == mount.source);
-        let is_missing = is_all_data && tree.is_some_and(|wish| !has_part(wish, part));
+        let tree = trees.iter().find(|requested| requested.tree.volume == mount.source);
+        let is_missing = is_all_data && tree.is_some_and(|requested| !has_part(requested, part));
         let shipped = match live.and_then(|live| counterpart(container, live, &files.target)) {
             Some((_, old)) if is_missing => old.cloned(),
             None if is_missing && part.is_empty() => None,
@@ -181,8 +181,8 @@ fn keep_unchanged(
 }
 
 /// False if the client lacks the mounted path, or its archive is that of an earlier revision.
-fn has_part(wish: &TreeWish, part: &str) -> bool {
-    wish.seed.parts.iter().any(|sent| is_same_part(sent, part))
+fn has_part(requested: &TreeRequest, part: &str) -> bool {
+    requested.seed.parts.iter().any(|sent| is_same_part(sent, part))
 }
 
 fn shown(tree: &Tree, paths: impl IntoIterator<Item = impl AsRef<str>>) -> String {
@@ -190,8 +190,8 @@ fn shown(tree: &Tree, paths: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 }
 
 /// Data comes in once: when the swarm has no volume for its tree.
-fn plan_import(request: &Request<'_>, stack: &str, wish: &TreeWish, plan: &mut DataPlan) -> Result<()> {
-    let TreeWish { tree, importable, .. } = wish;
+fn plan_import(request: &Request<'_>, stack: &str, requested: &TreeRequest, plan: &mut DataPlan) -> Result<()> {
+    let TreeRequest { tree, importable, .. } = requested;
     let volume = &tree.volume;
     // Only the plan leads to an import, and the deploy itself finds the volume still unused.
     let is_repeated = request.facts.is_plan && !importable.is_empty() && is_provisional(request.view, volume);
@@ -231,10 +231,10 @@ fn check_added_data(
     request: &Request<'_>,
     present: &Present<'_>,
     content: &Content,
-    wish: &TreeWish,
+    requested: &TreeRequest,
     consent: &Consent,
 ) -> Result<Option<String>> {
-    let TreeWish { tree, importable, .. } = wish;
+    let TreeRequest { tree, importable, .. } = requested;
     let volume = &tree.volume;
     if present.live.is_empty() || is_provisional(request.view, volume) {
         return Ok(None);
@@ -266,12 +266,12 @@ fn check_added_data(
 /// Returns the rules that the comparison with the volume adds to those of the tree.
 fn compare(
     request: &Request<'_>,
-    wish: &TreeWish,
+    requested: &TreeRequest,
     consent: &Consent,
     plan: &mut DataPlan,
     refusals: &mut Vec<String>,
 ) -> Result<FileRules> {
-    let TreeWish { tree, seed, .. } = wish;
+    let TreeRequest { tree, seed, .. } = requested;
     let mut rules = FileRules { consent_epoch: epoch(request.view, &tree.volume), ..FileRules::default() };
     // It has only what this deploy has imported.
     if is_provisional(request.view, &tree.volume) {
@@ -280,14 +280,14 @@ fn compare(
     let Some(survey) = survey(request, &tree.volume, seed.query(), true)? else { return Ok(rules) };
     let plain = |path: &str| Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
     let consented = BTreeSet::from_iter(consent.replace_files.iter().map(|path| plain(path)));
-    let judge = Judge::new(wish, survey);
+    let judge = Judge::new(requested, survey);
     let (mut conflicts, mut unclear, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
     for difference in seed.differences(survey) {
         let path = difference.path;
         let verdict = judge.verdict(&difference);
         let has_consent = is_in_any(&plain(&tree.shown(path)), &consented);
         // The node would take a declared database for data.
-        let is_declared_database = wish.declared_files.contains(path) && seed.binaries.contains(path);
+        let is_declared_database = requested.declared_files.contains(path) && seed.binaries.contains(path);
         let needs_consent = !matches!(verdict, Verdict::Arrives | Verdict::HasNoEffect);
         if (needs_consent && has_consent) || (verdict == Verdict::Arrives && is_declared_database) {
             rules.replaced.insert(path.to_owned(), difference.consent_key());
@@ -342,13 +342,13 @@ fn refusal(tree: &Tree, volume: &str, conflicts: &[&str], unclear: &[&str]) -> S
 }
 
 /// Gives a seed of `part` the rules that concern that part. Those of an earlier comparison end.
-fn set_rules(files: &mut Shipped, part: &str, wish: &TreeWish, compared: &FileRules) {
-    if !has_part(wish, part) {
+fn set_rules(files: &mut Shipped, part: &str, requested: &TreeRequest, compared: &FileRules) {
+    if !has_part(requested, part) {
         return;
     }
     let overlaps = |path: &String| is_in(path, part) || is_in(part, path);
     let mut rules = files.rules.clone().unwrap_or_default();
-    rules.kept = wish.tree.data.iter().chain(&compared.kept).filter(|path| overlaps(path)).cloned().collect();
+    rules.kept = requested.tree.data.iter().chain(&compared.kept).filter(|path| overlaps(path)).cloned().collect();
     if compared.replaced.keys().any(overlaps) {
         rules.replaced = compared.replaced.clone().into_iter().filter(|(path, _)| overlaps(path)).collect();
         rules.consent_epoch = compared.consent_epoch;

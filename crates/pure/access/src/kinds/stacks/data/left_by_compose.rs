@@ -2,7 +2,7 @@
 //! `docker compose up` wrote to that path.
 
 use skep_model::path::clean;
-use skep_model::stack::tree::TreeWish;
+use skep_model::stack::tree::TreeRequest;
 use skep_model::storage::is_within;
 use skep_model::volume::{ComposeFolder, HostVolumes};
 use skep_store::View;
@@ -10,13 +10,13 @@ use skep_store::View;
 use crate::intent::Consent;
 use crate::kinds::volume_facts::exists;
 
-pub(super) fn refusal(view: &View, stack: &str, wish: &TreeWish, consent: &Consent) -> Option<String> {
-    let (tree, shown) = (&wish.tree, wish.tree.shown(""));
+pub(super) fn refusal(view: &View, stack: &str, requested: &TreeRequest, consent: &Consent) -> Option<String> {
+    let (tree, shown) = (&requested.tree, requested.tree.shown(""));
     let is_setting = tree.is_file && tree.data.is_empty();
     if is_setting || exists(view, &tree.volume) || consent.leave_data.contains(&shown) {
         return None;
     }
-    let client_has_path = !wish.seed.parts.is_empty() || !wish.importable.is_empty();
+    let client_has_path = !requested.seed.parts.is_empty() || !requested.importable.is_empty();
     let is_left = |folder: &&ComposeFolder| {
         let root = clean(&format!("{}/{}", folder.directory, tree.relative));
         // A client with that very path is taken to be on the node, so it sends the data.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use skep_model::seed::{Difference, State, Survey, names};
 use skep_model::shipped::{ancestors, is_in_any, split};
-use skep_model::stack::tree::TreeWish;
+use skep_model::stack::tree::TreeRequest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict<'a> {
@@ -23,7 +23,7 @@ pub(super) enum Verdict<'a> {
 }
 
 pub(super) struct Judge<'a> {
-    wish: &'a TreeWish,
+    requested: &'a TreeRequest,
     data: BTreeSet<String>,
     /// The paths at or below which tasks have written.
     written: BTreeSet<&'a str>,
@@ -32,13 +32,13 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub(super) fn new(wish: &'a TreeWish, survey: &'a Survey) -> Self {
-        let sources = wish.seed.entries.keys().filter(|path| names::is_source(path));
-        let mut data = wish.seed.databases(&survey.record);
-        data.retain(|path| !wish.declared_files.contains(path));
+    pub(super) fn new(requested: &'a TreeRequest, survey: &'a Survey) -> Self {
+        let sources = requested.seed.entries.keys().filter(|path| names::is_source(path));
+        let mut data = requested.seed.databases(&survey.record);
+        data.retain(|path| !requested.declared_files.contains(path));
         Self {
-            wish,
-            data: &data | &wish.tree.data,
+            requested,
+            data: &data | &requested.tree.data,
             written: survey.written().flat_map(ancestors).collect(),
             source_folders: sources.map(|path| split(path).0).collect(),
         }
@@ -59,7 +59,7 @@ impl<'a> Judge<'a> {
 
     fn is_never_data(&self, difference: &Difference<'_>) -> bool {
         let path = difference.path;
-        difference.is_of_folder() || names::is_disposable(path) || is_in_any(path, &self.wish.declared_files)
+        difference.is_of_folder() || names::is_disposable(path) || is_in_any(path, &self.requested.declared_files)
     }
 
     fn have_tasks_written(&self) -> bool {
@@ -67,11 +67,11 @@ impl<'a> Judge<'a> {
     }
 
     fn of_new_content(&self, difference: &Difference<'_>) -> Verdict<'a> {
-        let (tree, path) = (&self.wish.tree, difference.path);
+        let (tree, path) = (&self.requested.tree, difference.path);
         if self.is_never_data(difference) || tree.is_tracked(path) {
             return Verdict::Arrives;
         }
-        let is_edit_of_text = difference.old.is_some() && !self.wish.seed.binaries.contains(path);
+        let is_edit_of_text = difference.old.is_some() && !self.requested.seed.binaries.contains(path);
         let is_among_data = ancestors(path).any(|step| tree.ignored.contains(step) && self.written.contains(step));
         let is_by_hand = if is_among_data {
             is_edit_of_text && names::is_source(path)
@@ -82,7 +82,7 @@ impl<'a> Judge<'a> {
     }
 
     fn of_removal(&self, difference: &Difference<'a>) -> Verdict<'a> {
-        let TreeWish { tree, earlier, seed, .. } = self.wish;
+        let TreeRequest { tree, earlier, seed, .. } = self.requested;
         let path = difference.path;
         let folder = split(path).0;
         let is_absent = |step: &&str| tree.ignored.contains(*step) && !seed.has_file_in(step);
@@ -130,36 +130,36 @@ mod tests {
 
     /// Checks the verdict on the only difference between `shipped` and `local`, after tasks have `written` files.
     #[track_caller]
-    fn check(setting: fn(&mut TreeWish), shipped: &str, written: &str, local: &str, expected: Verdict<'_>) {
+    fn check(setting: fn(&mut TreeRequest), shipped: &str, written: &str, local: &str, expected: Verdict<'_>) {
         let record = seed(shipped).entries;
         let untouched = record.iter().map(|(path, seeded)| (path.clone(), seeded.content));
         let written = written.split_whitespace().map(|path| (path.to_owned(), Fingerprint::FOREIGN));
         let survey = Survey { found: untouched.chain(written).collect(), record };
-        let mut wish = TreeWish { seed: seed(local), earlier: Some(Tree::default()), ..TreeWish::default() };
-        setting(&mut wish);
-        let judge = Judge::new(&wish, &survey);
-        let differences = wish.seed.differences(&survey);
+        let mut requested = TreeRequest { seed: seed(local), earlier: Some(Tree::default()), ..TreeRequest::default() };
+        setting(&mut requested);
+        let judge = Judge::new(&requested, &survey);
+        let differences = requested.seed.differences(&survey);
         assert_eq!(Vec::from_iter(differences.iter().map(|difference| judge.verdict(difference))), [expected]);
     }
 
-    fn same_clone(_: &mut TreeWish) {}
+    fn same_clone(_: &mut TreeRequest) {}
 
-    fn other_clone(wish: &mut TreeWish) {
-        wish.tree.path = "/other".into();
+    fn other_clone(requested: &mut TreeRequest) {
+        requested.tree.path = "/other".into();
     }
 
-    fn tracked(wish: &mut TreeWish) {
-        wish.tree.untracked = Some(BTreeSet::new());
-        wish.earlier = Some(wish.tree.clone());
-        other_clone(wish);
+    fn tracked(requested: &mut TreeRequest) {
+        requested.tree.untracked = Some(BTreeSet::new());
+        requested.earlier = Some(requested.tree.clone());
+        other_clone(requested);
     }
 
-    fn ignored(wish: &mut TreeWish) {
-        wish.tree.ignored.insert(String::new());
+    fn ignored(requested: &mut TreeRequest) {
+        requested.tree.ignored.insert(String::new());
     }
 
-    fn declared(wish: &mut TreeWish) {
-        wish.declared_files.insert(String::new());
+    fn declared(requested: &mut TreeRequest) {
+        requested.declared_files.insert(String::new());
     }
 
     #[test]
@@ -197,7 +197,8 @@ mod tests {
         check(other_clone, "1.jpg=1 2.jpg=2", "", "1.jpg=1", Unclear);
         check(other_clone, "plugin.php=1", "", "", Unclear);
         check(ignored, "plugin.php=1", "", "", Stays(""));
-        let ignored_and_declared = |wish: &mut TreeWish| [ignored, declared].iter().for_each(|setting| setting(wish));
+        let ignored_and_declared =
+            |requested: &mut TreeRequest| [ignored, declared].iter().for_each(|setting| setting(requested));
         check(ignored_and_declared, "1.jpg=1", "", "", Stays(""));
     }
 

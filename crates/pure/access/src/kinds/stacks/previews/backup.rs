@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_model::backup::{Restoration, TargetSlot};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::plan::DataPlan;
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 use skep_model::stack::{Content, DataStep};
 use skep_model::volume::Volume;
 use skep_model::volume::database::Database;
@@ -20,7 +20,7 @@ use crate::volume_use::written_mounts;
 pub(in crate::kinds::stacks) fn first_data(
     view: &View,
     preview: PreviewName<'_>,
-    wish: &StackWish,
+    requested: &StackRequest,
     content: &Content,
     plan: &mut DataPlan,
 ) -> DataStep {
@@ -40,7 +40,7 @@ pub(in crate::kinds::stacks) fn first_data(
                 Ok(restoration) => {
                     let moment = restoration.snapshot.moment.whole_seconds();
                     let private_files =
-                        Some(wish.private_files_of_production.get(&source).cloned().unwrap_or_default());
+                        Some(requested.private_files_of_production.get(&source).cloned().unwrap_or_default());
                     volumes.insert(name.clone(), Restoration { private_files, ..restoration });
                     let keeps_password = Database::of(&spec.task.container).is_some_and(|it| !it.follows_passwords());
                     let passwords = if keeps_password { " Its users have production's passwords." } else { "" };

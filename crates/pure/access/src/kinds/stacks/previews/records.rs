@@ -192,8 +192,8 @@ fn audit_line(change: &Change) -> Option<AuditLine> {
 /// Has a preview follow its branch as production follows its own, but without production's variables.
 fn follow(view: &View, preview: &str, production: &GitSource, branch: &str, pushed: Option<&String>) -> Option<Change> {
     let mut source = production.clone();
-    branch.clone_into(&mut source.wish.address.branch);
-    source.wish.env_file = SecretBytes::default();
+    branch.clone_into(&mut source.requested.address.branch);
+    source.requested.env_file = SecretBytes::default();
     let stored = view.get::<GitSource>(preview);
     let mut status = stored.as_ref().map(|stored| stored.status.clone()).unwrap_or_default();
     status.is_asked |= pushed.is_some_and(|commit| *commit != status.commit);

@@ -8,7 +8,7 @@ use skep_model::backup::policy::SCHEDULE_LABEL;
 use skep_model::proxy::{HTTP_LABEL, ProxySettings};
 use skep_model::service::{Mode, Protocol, Service, ServiceSpec};
 use skep_model::settings::{DASHBOARD_DOMAIN, Settings};
-use skep_model::stack::wish::StackWish;
+use skep_model::stack::request::StackRequest;
 use skep_model::task::MountKind;
 use skep_model::volume::database;
 use skep_routes::claims::{Claims, owner};
@@ -37,17 +37,17 @@ pub(super) fn namesake<'a>(view: &'a View, preview: PreviewName<'a>, spec: &Serv
 pub(in crate::kinds::stacks) fn adapt(
     view: &View,
     preview: PreviewName<'_>,
-    wish: &mut StackWish,
+    requested: &mut StackRequest,
 ) -> Result<Vec<String>> {
-    add_missing_routes(view, preview, wish);
-    let specs = Vec::from_iter(wish.services.values().map(|service| &service.spec));
+    add_missing_routes(view, preview, requested);
+    let specs = Vec::from_iter(requested.services.values().map(|service| &service.spec));
     let relocation = Relocation::new(preview.stack, &preview.host(), &specs);
     check_hosts(view, preview, &relocation)?;
     let mut warnings = Vec::new();
     if relocation.hosts.is_empty() {
         warnings.push(format!("the preview has no address and never sleeps: give a service the label {HTTP_LABEL}"));
     }
-    for service in wish.services.values_mut() {
+    for service in requested.services.values_mut() {
         let spec = &mut service.spec;
         let name = spec.short_name().to_owned();
         take_ports(spec);
@@ -70,8 +70,8 @@ pub(in crate::kinds::stacks) fn adapt(
 }
 
 /// Takes the domains that production got by hand. Without any, the lowest port that it opens to everybody is served.
-fn add_missing_routes(view: &View, preview: PreviewName<'_>, wish: &mut StackWish) {
-    let mut specs = Vec::from_iter(wish.services.values_mut().map(|service| &mut service.spec));
+fn add_missing_routes(view: &View, preview: PreviewName<'_>, requested: &mut StackRequest) {
+    let mut specs = Vec::from_iter(requested.services.values_mut().map(|service| &mut service.spec));
     let declared = view.current_files(preview.production).map(|revision| &revision.source.files);
     for spec in &mut specs {
         let labels = namesake(view, preview, spec).into_iter().flat_map(|other| &other.spec.labels);

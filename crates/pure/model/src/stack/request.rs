@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::revision::{Gate, Source};
-use super::tree::TreeWish;
+use super::tree::TreeRequest;
 use crate::Labels;
 use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
@@ -13,27 +13,27 @@ use crate::shipped::FileRules;
 use crate::task::{FileTarget, Mount};
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct StackWish {
+pub struct StackRequest {
     pub name: String,
     /// By full name, such as `shop_web`.
-    pub services: BTreeMap<String, ServiceWish>,
+    pub services: BTreeMap<String, ServiceRequest>,
     /// The stack's own networks. Services may name others, which must exist.
     pub networks: Vec<NetworkSpec>,
     /// The stack's own secrets by full name, without a version. Services may name others, which must exist.
-    pub secrets: BTreeMap<String, BlobWish>,
-    pub configs: BTreeMap<String, BlobWish>,
+    pub secrets: BTreeMap<String, BlobRequest>,
+    pub configs: BTreeMap<String, BlobRequest>,
     /// Names of the volumes that must exist on some node.
     pub external_volumes: BTreeSet<String>,
     /// The variables that the last deploy had, and that the files now find unset, each with its former place.
     pub lost_variables: BTreeMap<String, String>,
-    pub trees: Vec<TreeWish>,
+    pub trees: Vec<TreeRequest>,
     pub source: Source,
     /// For a preview: the paths of env files and secrets in production's volumes, by volume.
     pub private_files_of_production: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ServiceWish {
+pub struct ServiceRequest {
     /// Networks are given by name. It has no secrets, configs or shipped files yet.
     pub spec: ServiceSpec,
     pub gates: Vec<Gate>,
@@ -49,7 +49,7 @@ pub struct ServiceWish {
     /// Names of secrets, each with its place in the container.
     pub secrets: Vec<(String, FileTarget)>,
     pub configs: Vec<(String, FileTarget)>,
-    pub files: Vec<FilesWish>,
+    pub files: Vec<FilesRequest>,
     /// Full name of the service in whose tasks this one's container runs. It then becomes no service of its own.
     pub member_of: Option<String>,
     /// Services whose images' volumes it mounts. Their other mounts are in `spec` already.
@@ -93,7 +93,7 @@ pub enum Pull {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BlobWish {
+pub struct BlobRequest {
     pub labels: Labels,
     pub data: SecretBytes,
     pub templating: Option<String>,
@@ -101,19 +101,19 @@ pub struct BlobWish {
 
 /// A file or folder beside the Compose file that a service mounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FilesWish {
+pub struct FilesRequest {
     /// Full name of the config that keeps it, without a version. Services that mount the same path share it.
     pub name: String,
     /// Path in the container.
     pub target: String,
     /// A writable mount: the spec has a volume at `target`, into which the changed files are copied.
     pub is_seed: bool,
-    pub archive: ArchiveWish,
+    pub archive: ArchiveRequest,
     pub rules: Option<FileRules>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ArchiveWish {
+pub enum ArchiveRequest {
     /// An encoded [`crate::shipped::FileTree`].
     Bytes(SecretBytes),
     /// Id of an image that holds such bytes. The daemon makes it from bytes that are too large for a config.

@@ -27,14 +27,14 @@ struct Replica<S> {
 }
 
 /// After an error, drop this and call [`recover`] for each volume.
-pub(super) struct Replicas<S> {
+pub(super) struct StandbyCopies<S> {
     store: VolumeStore,
-    replicas: Vec<Replica<S>>,
+    standby_copies: Vec<Replica<S>>,
     /// Ends the streams, so that one volume's failure does not wait for the others.
     stop: CancellationToken,
 }
 
-/// Brings a standby to its last committed update. No [`Replicas`] may have it open.
+/// Brings a standby to its last committed update. No [`StandbyCopies`] may have it open.
 pub(super) fn recover(store: &VolumeStore, name: &str) -> Result<StandbyFolder, Failure> {
     let folder = store.standby_folder(name).map_err(store_failed)?;
     skep_mirror::recover(&folder.data, &folder.journal, folder.committed).map_err(copy_failed)?;
@@ -58,25 +58,25 @@ impl<S: Read + Write> Replica<S> {
     }
 }
 
-impl<S: Read + Write + Send> Replicas<S> {
+impl<S: Read + Write + Send> StandbyCopies<S> {
     /// `streams` lead to the home, by the volume's name.
     pub(super) fn open(
         store: VolumeStore,
         streams: Vec<(String, S)>,
         stop: CancellationToken,
     ) -> Result<Self, Failure> {
-        let mut replicas = Vec::new();
+        let mut standby_copies = Vec::new();
         for (name, stream) in streams {
             let folder = recover(&store, &name)?;
             let receiver = Receiver::new(&folder.data, stream).map_err(copy_failed)?;
-            replicas.push(Replica { name, folder, receiver, bytes: 0 });
+            standby_copies.push(Replica { name, folder, receiver, bytes: 0 });
         }
-        Ok(Self { store, replicas, stop })
+        Ok(Self { store, standby_copies, stop })
     }
 
     /// Begins an update: opens the journal of each standby that is whole.
     pub(super) fn begin(&mut self) -> Result<(), Failure> {
-        for replica in &mut self.replicas {
+        for replica in &mut self.standby_copies {
             // The receiver would go on writing to the folder that it has opened.
             if self.store.standby_folder(&replica.name).map_err(store_failed)? != replica.folder {
                 return Err(Failure::Broken(format!("the standby of the volume {} was made anew", replica.name)));
@@ -91,9 +91,10 @@ impl<S: Read + Write + Send> Replicas<S> {
 
     /// Makes the update count. The freeze must have held.
     pub(super) fn commit(&mut self, moment: Timestamp, pause: Duration) -> Result<(), Failure> {
-        let sizes: BTreeMap<_, _> = self.replicas.iter().map(|replica| (replica.name.clone(), replica.bytes)).collect();
+        let sizes: BTreeMap<_, _> =
+            self.standby_copies.iter().map(|replica| (replica.name.clone(), replica.bytes)).collect();
         self.store.commit_standbys(&sizes, moment, pause).map_err(store_failed)?;
-        for replica in &mut self.replicas {
+        for replica in &mut self.standby_copies {
             if replica.is_whole() {
                 replica.receiver.commit().map_err(copy_failed)?;
             }
@@ -107,7 +108,7 @@ impl<S: Read + Write + Send> Replicas<S> {
         let stop = &self.stop;
         let outcomes: Vec<Result<(), Failure>> = std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for replica in &mut self.replicas {
+            for replica in &mut self.standby_copies {
                 let round = move || replica.round(kind, show).inspect_err(|_| stop.cancel());
                 let thread = std::thread::Builder::new().name("update-standby".to_owned()).spawn_scoped(scope, round);
                 threads.push(thread.inspect_err(|_| stop.cancel()).ok());
@@ -154,7 +155,7 @@ mod tests {
         }
 
         /// The home refuses the last round of the volume `refused`.
-        fn connect(&self, refused: Option<&'static str>) -> Replicas<UnixStream> {
+        fn connect(&self, refused: Option<&'static str>) -> StandbyCopies<UnixStream> {
             let streams = NAMES.map(|name| {
                 let (near, far) = UnixStream::pair().unwrap();
                 let source = self.root.path().join(name);
@@ -165,15 +166,15 @@ mod tests {
                 std::thread::spawn(move || skep_mirror::serve(&source, far, consent));
                 (name.to_owned(), near)
             });
-            Replicas::open(self.store.clone(), streams.into(), CancellationToken::new()).unwrap()
+            StandbyCopies::open(self.store.clone(), streams.into(), CancellationToken::new()).unwrap()
         }
 
         /// Writes `text` on the home, and copies it without a commit.
-        fn copy(&self, replicas: &mut Replicas<UnixStream>, text: &str) -> Result<(), Failure> {
+        fn copy(&self, standby_copies: &mut StandbyCopies<UnixStream>, text: &str) -> Result<(), Failure> {
             NAMES.iter().for_each(|name| std::fs::write(self.root.path().join(name).join("file"), text).unwrap());
-            replicas.begin()?;
-            replicas.round(RoundKind::Live, None)?;
-            replicas.round(RoundKind::Last, None)
+            standby_copies.begin()?;
+            standby_copies.round(RoundKind::Live, None)?;
+            standby_copies.round(RoundKind::Last, None)
         }
 
         fn recovered(&self) -> [String; 2] {
@@ -184,12 +185,12 @@ mod tests {
     #[tokio::test]
     async fn an_update_that_fails_for_one_volume_is_undone_for_all() {
         let hosts = Hosts::new().await;
-        let mut replicas = hosts.connect(None);
+        let mut standby_copies = hosts.connect(None);
         for text in ["first", "second", "third"] {
-            hosts.copy(&mut replicas, text).unwrap();
-            replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
+            hosts.copy(&mut standby_copies, text).unwrap();
+            standby_copies.commit(Timestamp(1), Duration::ZERO).unwrap();
         }
-        drop(replicas);
+        drop(standby_copies);
         let failure = hosts.copy(&mut hosts.connect(Some("wal")), "fourth").unwrap_err();
         assert_eq!(failure.into_text(), "refused");
         assert_eq!(hosts.recovered(), ["third"; 2]);
@@ -198,30 +199,30 @@ mod tests {
     #[tokio::test]
     async fn a_standby_whose_folder_has_vanished_is_not_updated_over_the_old_connection() {
         let hosts = Hosts::new().await;
-        let mut replicas = hosts.connect(None);
-        hosts.copy(&mut replicas, "first").unwrap();
-        replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
+        let mut standby_copies = hosts.connect(None);
+        hosts.copy(&mut standby_copies, "first").unwrap();
+        standby_copies.commit(Timestamp(1), Duration::ZERO).unwrap();
         std::fs::rename(hosts.store.standby_folder("wal").unwrap().data, hosts.root.path().join("away")).unwrap();
         hosts.store.prepare_standby("wal", &marker(), Labels::new()).unwrap();
-        assert!(hosts.copy(&mut replicas, "second").unwrap_err().into_text().contains("wal was made anew"));
+        assert!(hosts.copy(&mut standby_copies, "second").unwrap_err().into_text().contains("wal was made anew"));
     }
 
     #[tokio::test]
     async fn after_a_crash_the_record_alone_decides_whether_an_update_counts() {
         let hosts = Hosts::new().await;
-        let mut replicas = hosts.connect(None);
-        hosts.copy(&mut replicas, "first").unwrap();
-        replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
-        hosts.copy(&mut replicas, "unrecorded").unwrap();
-        drop(replicas);
+        let mut standby_copies = hosts.connect(None);
+        hosts.copy(&mut standby_copies, "first").unwrap();
+        standby_copies.commit(Timestamp(1), Duration::ZERO).unwrap();
+        hosts.copy(&mut standby_copies, "unrecorded").unwrap();
+        drop(standby_copies);
         assert_eq!(hosts.recovered(), ["first"; 2]);
 
-        let mut replicas = hosts.connect(None);
-        hosts.copy(&mut replicas, "recorded").unwrap();
+        let mut standby_copies = hosts.connect(None);
+        hosts.copy(&mut standby_copies, "recorded").unwrap();
         let sizes = NAMES.map(|name| (name.to_owned(), 0)).into();
         hosts.store.commit_standbys(&sizes, Timestamp(2), Duration::ZERO).unwrap();
-        replicas.replicas[0].receiver.commit().unwrap();
-        drop(replicas);
+        standby_copies.standby_copies[0].receiver.commit().unwrap();
+        drop(standby_copies);
         assert_eq!(hosts.recovered(), ["recorded"; 2]);
     }
 }

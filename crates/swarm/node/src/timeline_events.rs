@@ -9,12 +9,12 @@ use tokio::sync::mpsc;
 
 use crate::clock::now;
 
-/// Number of happenings that can wait for the timeline.
+/// Number of events that can wait for the timeline.
 const QUEUE: usize = 16_384;
 /// Number of last bytes that are kept of a build's output.
 const BUILD_BYTES: usize = 64 << 10;
 
-pub enum Happening {
+pub enum TimelineEvent {
     /// A change of the state, with its number in its entry of the log.
     Changed {
         event: Event,
@@ -49,24 +49,24 @@ pub struct DockerEvent {
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Happenings {
-    sender: mpsc::Sender<Happening>,
-    receiver: Arc<Mutex<Option<mpsc::Receiver<Happening>>>>,
+pub struct TimelineQueue {
+    sender: mpsc::Sender<TimelineEvent>,
+    receiver: Arc<Mutex<Option<mpsc::Receiver<TimelineEvent>>>>,
 }
 
-impl Happenings {
+impl TimelineQueue {
     pub(crate) fn new() -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
         Self { sender, receiver: Arc::new(Mutex::new(Some(receiver))) }
     }
 
     /// Only the first caller gets the queue. It has all that has happened since the daemon's start.
-    pub fn take(&self) -> Option<mpsc::Receiver<Happening>> {
+    pub fn take(&self) -> Option<mpsc::Receiver<TimelineEvent>> {
         locked(&self.receiver).take()
     }
 
-    pub(crate) fn send(&self, happening: Happening) {
-        if self.sender.try_send(happening).is_ok() && self.sender.capacity() == 0 {
+    pub(crate) fn send(&self, timeline_event: TimelineEvent) {
+        if self.sender.try_send(timeline_event).is_ok() && self.sender.capacity() == 0 {
             tracing::warn!("the timeline is behind, and may miss entries");
         }
     }
@@ -83,7 +83,7 @@ impl Happenings {
             _ => for_docker.is_some(),
         };
         if is_news {
-            self.send(Happening::Changed { event: event.clone(), nth, for_docker });
+            self.send(TimelineEvent::Changed { event: event.clone(), nth, for_docker });
         }
     }
 
@@ -103,7 +103,7 @@ impl Happenings {
 
 /// The output of one build. It enters the timeline when it is dropped, if there is any.
 pub struct BuildLog {
-    queue: Happenings,
+    queue: TimelineQueue,
     pub stack: String,
     service: String,
     output: String,
@@ -129,6 +129,6 @@ impl Drop for BuildLog {
         }
         let error = self.error.take().or_else(|| (!self.has_image).then(|| INTERRUPTED.to_owned()));
         let [stack, service, output] = [&mut self.stack, &mut self.service, &mut self.output].map(std::mem::take);
-        self.queue.send(Happening::Built { at: now(), stack, service, output, error });
+        self.queue.send(TimelineEvent::Built { at: now(), stack, service, output, error });
     }
 }

@@ -82,7 +82,7 @@ struct Turn {
 }
 
 #[derive(Default)]
-pub(super) struct Sight {
+pub(super) struct Observations {
     pub(super) state: State,
     /// True if it has passed a check, or has run for long.
     pub(super) has_started: bool,
@@ -119,7 +119,7 @@ impl Turn {
     }
 }
 
-impl Sight {
+impl Observations {
     pub(super) fn new(task: &Task, now: Timestamp) -> Self {
         Self { first_seen: now, has_started: now.since(task.meta.updated_at) > LONG_RUN, ..Self::default() }
     }

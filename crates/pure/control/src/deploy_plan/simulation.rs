@@ -19,10 +19,10 @@ use crate::stacks::{Step, progress, service_of};
 use crate::tick::decide;
 use crate::timers::Timers;
 
-/// Limit of the leader's decisions in one rehearsal. A rolling update takes about three for each task.
+/// Limit of the leader's decisions in one simulation. A rolling update takes about three for each task.
 const MAX_DECISIONS: usize = 2_000;
 
-struct Rehearsal<'a> {
+struct Simulation<'a> {
     store: Store,
     stack: &'a str,
     now: Timestamp,
@@ -44,55 +44,55 @@ pub(super) fn run(
     let own_tasks = after.tasks().filter(|task| is_of(stack, task));
     let changed = own_tasks.map(|task| task.id.clone()).collect();
     let store = Store::from(after.clone());
-    let mut rehearsal = Rehearsal { store, stack, now, dirty: Dirty::all(), changed, starts: BTreeMap::new() };
+    let mut simulation = Simulation { store, stack, now, dirty: Dirty::all(), changed, starts: BTreeMap::new() };
     let served = Vec::from_iter(plans.iter().map(|plan| serves(after, stack, &plan.name)));
     let mut ids = SeededIds(after.index());
-    rehearsal.obey();
-    rehearsal.starts.clear();
-    rehearsal.skip_fetching();
+    simulation.obey();
+    simulation.starts.clear();
+    simulation.skip_fetching();
     let mut timers = Timers::default();
     let isolation = Isolation::until(is_abandoned);
     let mut failure = None;
     for _ in 0..MAX_DECISIONS {
-        let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
-        let dirty = rehearsal.dirty.take();
-        let decision = decide(rehearsal.store.read(), &dirty, &mut ctx, &isolation);
+        let mut ctx = Ctx { now: simulation.now, steady_since: now, ids: &mut ids };
+        let dirty = simulation.dirty.take();
+        let decision = decide(simulation.store.read(), &dirty, &mut ctx, &isolation);
         if isolation.is_abandoned() {
-            return rehearsal.store.view();
+            return simulation.store.view();
         }
         timers.update(&decision.timers, &dirty);
-        let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
-        failure = rehearsal.failure();
+        let has_decided = !decision.changes.is_empty() && simulation.apply(decision.changes);
+        failure = simulation.failure();
         // The tasks of the rollback are no part of the plan.
         if failure.is_some() {
             break;
         }
         for (plan, has_served) in plans.iter_mut().zip(&served) {
             let stays = matches!(plan.action, PlannedAction::Keep | PlannedAction::Update | PlannedAction::Replace);
-            plan.has_downtime |= *has_served && stays && !serves(rehearsal.store.read(), stack, &plan.name);
+            plan.has_downtime |= *has_served && stays && !serves(simulation.store.read(), stack, &plan.name);
         }
-        if rehearsal.obey() || has_decided {
+        if simulation.obey() || has_decided {
             continue;
         }
-        if moves::next_report(rehearsal.store.read()).is_some_and(|report| rehearsal.apply(vec![report])) {
+        if moves::next_report(simulation.store.read()).is_some_and(|report| simulation.apply(vec![report])) {
             continue;
         }
         match timers.next() {
-            Some(at) if rehearsal.waits_only_for_time() => {
-                rehearsal.now = at;
-                timers.fire(at, &mut rehearsal.dirty);
+            Some(at) if simulation.waits_only_for_time() => {
+                simulation.now = at;
+                timers.fire(at, &mut simulation.dirty);
             }
             _ => break,
         }
     }
     for plan in plans {
-        rehearsal.note(after, plan);
+        simulation.note(after, plan);
         plan.problems.extend(failure.iter().filter(|it| it.service == plan.name).map(|it| forecast(after, stack, it)));
     }
-    rehearsal.store.view()
+    simulation.store.view()
 }
 
-/// No task fails in a rehearsal, so the usual cause is a node that is down.
+/// No task fails in a simulation, so the usual cause is a node that is down.
 fn forecast(view: &View, stack: &str, failure: &Failure) -> String {
     let service = service_of(view, stack, &failure.service);
     let mut tasks = service.into_iter().flat_map(|service| view.tasks_of_service(&service.id));
@@ -113,7 +113,7 @@ fn serves(view: &View, stack: &str, name: &str) -> bool {
     tasks.any(|task| task.is_wanted() && task.status.state == TaskState::Running)
 }
 
-impl Rehearsal<'_> {
+impl Simulation<'_> {
     /// Returns false if the changes are refused.
     fn apply(&mut self, changes: Vec<Change>) -> bool {
         let (index, term) = (self.store.read().index() + 1, self.store.read().term());

@@ -1,11 +1,11 @@
 //! The dry run of a deploy: computes what the deploy would change.
 //!
-//! `fields` compares the specs. `rehearsal` runs the leader's real decisions on a scratch copy of the store, so that
+//! `fields` compares the specs. `simulation` runs the leader's real decisions on a scratch copy of the store, so that
 //! the plan shows the same tasks and nodes as the deploy would.
 
 pub mod fields;
 mod moves;
-mod rehearsal;
+mod simulation;
 
 use skep_access::next_runs;
 use skep_model::service::ServiceSpec;
@@ -22,7 +22,7 @@ use crate::stacks::{in_order, service_of};
 /// Returns what a deploy will do. `after` is `before` with the deploy's admitted batches, and `data` what their
 /// admission found. The caller fills in the basis and the warnings. Once `is_abandoned` says that nobody waits for
 /// the plan, the work ends, and the result is incomplete.
-pub fn preview(
+pub fn plan_deploy(
     before: &View,
     after: &View,
     stack: &str,
@@ -44,7 +44,7 @@ pub fn preview(
     let old_spec = |name: &str| service_of(before, stack, name).map(|service| &service.spec);
     plan.services = differences(after, &old_spec, &live, &wanted.content);
     note_overwritten(before, after, wanted, &mut plan.services);
-    let end = rehearsal::run(after, stack, now, &mut plan.services, is_abandoned);
+    let end = simulation::run(after, stack, now, &mut plan.services, is_abandoned);
     plan.data.changes.extend(moves::sentences(before, &end));
     plan.data.moves = moves::volumes(before, &end);
     for import in &mut plan.data.imports {
